@@ -73,7 +73,7 @@ func (h *hold) noteTerm(sent time.Duration) {
 }
 
 // termStart returns the time from which the holder may count its term. The table gives no more time for a renewal
-// after the end of a notice: see fsm.Hold.EndingTime. A holder that was cut off knows only that the notice began after
+// after the end of a notice: see schema.Hold.EndingTime. A holder that was cut off knows only that the notice began after
 // its last contact.
 func (h *hold) termStart() time.Duration {
 	if !h.noticeRuns || h.l.opts.Failover == 0 {

@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/simhooks"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -38,11 +38,11 @@ func TestSimulatedOldAgentSaysThatItIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newOrderSimWith(t, 1, 0, func(c *Config) {
 			if c.Agent {
-				c.Simulation = &simhooks.Hooks{Format: fsm.LatestFormat - 1}
+				c.Simulation = &simhooks.Hooks{Format: schema.LatestFormat - 1}
 			}
 		})
 		defer s.close()
-		s.until("the latest format", func() bool { return s.leader().server.format() == fsm.LatestFormat })
+		s.until("the latest format", func() bool { return s.leader().server.format() == schema.LatestFormat })
 		agent := s.start("agent1")
 		s.until("the refusal", func() bool { return finding(t, agent, "your release is too old").Text != "" })
 		if p := finding(t, agent, "upgrade this node"); p.Check != "majority" || strings.Contains(p.Do, "recover") {
@@ -57,12 +57,12 @@ func TestStatusWarnsOfAnInheritedDrain(t *testing.T) {
 	n := f.nodes[0]
 	must(t, waitUntil("the record of the host", func() bool {
 		table, err := n.Table(t.Context(), false)
-		return err == nil && table.Format == fsm.LatestFormat && len(table.Hosts) > 0
+		return err == nil && table.Format == schema.LatestFormat && len(table.Hosts) > 0
 	}))
 	warns := func() bool { return finding(t, n, "name of a drained host").Severity == api.Warning }
 	drain := func() {
 		t.Helper()
-		_, err := n.Submit(t.Context(), fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(n.self.host)})
+		_, err := n.Submit(t.Context(), schema.Pause{Scope: schema.ScopeHost, Name: schema.LowerHost(n.self.host)})
 		must(t, err)
 		if warns() {
 			t.Error("the status warns of the machine that was drained itself")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -22,19 +22,19 @@ func TestSimulatedServersLimitAgents(t *testing.T) {
 			return h
 		}
 		w1, w2 := agent("w1", "198.18.0.1"), agent("w2", "198.18.0.2")
-		want := func(refused bool, from *lanHost, c fsm.Command) fsm.Result {
+		want := func(refused bool, from *lanHost, c schema.Command) schema.Result {
 			t.Helper()
 			res, err := from.Submit(t.Context(), c)
 			nodetest.Must(t, err)
-			if (res.Code == fsm.Refused) != refused || strings.Contains(res.Reason, "--limit-agents") != refused {
+			if (res.Code == schema.Refused) != refused || strings.Contains(res.Reason, "--limit-agents") != refused {
 				t.Errorf("%T%+[1]v from %s: got %v %q, want refused: %v", c, from.Name(), res.Code, res.Reason, refused)
 			}
 			return res
 		}
 		var nonce byte
-		order := func(nodes ...string) fsm.Command {
+		order := func(nodes ...string) schema.Command {
 			nonce++
-			return fsm.OrderOpen{Nonce: [16]byte{nonce}, By: "root", Action: "freeze", Nodes: nodes, AllNodes: nodes == nil}
+			return schema.OrderOpen{Nonce: [16]byte{nonce}, By: "root", Action: "freeze", Nodes: nodes, AllNodes: nodes == nil}
 		}
 		want(false, w1, order("s1"))
 
@@ -45,20 +45,20 @@ func TestSimulatedServersLimitAgents(t *testing.T) {
 		a.within(time.Minute, "the warning goes", func() bool { return finding(t, w1.Node, "--limit-agents").Text == "" })
 		time.Sleep(5 * time.Second)
 
-		end := fsm.OrderEnd{Order: want(false, w2, order("w2")).Order, By: "root", Reason: fsm.OrderThawed}
-		for _, c := range []fsm.Command{
+		end := schema.OrderEnd{Order: want(false, w2, order("w2")).Order, By: "root", Reason: schema.OrderThawed}
+		for _, c := range []schema.Command{
 			order(), order("w2"), order("w1", "w2"), end,
-			fsm.RemoveServer{ID: a.up[0].self.id, Name: "s1", Addr: a.up[0].self.addr},
-			fsm.RevokeToken{ID: 1},
-			fsm.Reopen{Last: true},
-			fsm.NodeGone{Node: w2.pending.Incarnation()},
-			fsm.Pause{Scope: fsm.ScopeHost, Name: "elsewhere"},
-			fsm.Vacate{Host: "elsewhere", By: "root"},
+			schema.RemoveServer{ID: a.up[0].self.id, Name: "s1", Addr: a.up[0].self.addr},
+			schema.RevokeToken{ID: 1},
+			schema.Reopen{Last: true},
+			schema.NodeGone{Node: w2.pending.Incarnation()},
+			schema.Pause{Scope: schema.ScopeHost, Name: "elsewhere"},
+			schema.Vacate{Host: "elsewhere", By: "root"},
 		} {
 			want(true, w1, c)
 		}
 		want(false, w2, end)
-		want(false, w1, fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(w1.self.host)})
+		want(false, w1, schema.Pause{Scope: schema.ScopeHost, Name: schema.LowerHost(w1.self.host)})
 		for _, server := range a.up {
 			want(false, server, order("w1"))
 		}
@@ -73,7 +73,7 @@ func TestSimulatedRefusedThawSaysWhatItHasEnded(t *testing.T) {
 		defer s.close()
 		n := s.leader()
 		for _, name := range []string{"agent1", n.Name()} {
-			s.reach(n, s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{name}}), fsm.OrderFrozen)
+			s.reach(n, s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{name}}), schema.OrderFrozen)
 		}
 		_, err := s.nodes["agent1"].Thaw(t.Context(), api.ThawRequest{All: true}, "ann")
 		if err == nil || !strings.Contains(err.Error(), "has ended 1 of the orders") {

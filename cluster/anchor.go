@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -28,7 +29,7 @@ var (
 // process p. When the node learns that the hold has ended, it calls over(). That call may come from any
 // goroutine, even before Anchor returns. Anchor also accepts a fence that is not in this node's table
 // yet, because the grant may reach the client first.
-func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(), err error) {
+func (n *Node) Anchor(p schema.Process, fence schema.Fence, over func()) (lift func(), err error) {
 	l := n.liveness
 	switch {
 	case !l.Watching():
@@ -46,7 +47,7 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (lift func(),
 // unanchored returns the fences that have no anchor at any node of this host. If several nodes run on
 // one host, each may notice that a process has ended, but the anchor is connected to only one of them.
 // This node therefore asks the others. An open tie counts as an anchor too.
-func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
+func (n *Node) unanchored(ctx context.Context, fences []schema.Fence) ([]schema.Fence, error) {
 	if len(fences) == 0 {
 		return fences, nil
 	}
@@ -59,12 +60,12 @@ func (n *Node) unanchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence,
 		return nil, fmt.Errorf("cannot learn which holds have an anchor at another node of this host: %w", err)
 	}
 	anchored = append(anchored, list...)
-	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return slices.Contains(anchored, f) }), nil
+	return slices.DeleteFunc(slices.Clone(fences), func(f schema.Fence) bool { return slices.Contains(anchored, f) }), nil
 }
 
-func (srv *server) anchoredAtAgents(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
+func (srv *server) anchoredAtAgents(ctx context.Context, fences []schema.Fence) ([]schema.Fence, error) {
 	anchored := srv.anchoredByTies(ctx, fences)
-	for _, p := range srv.peers.agents(liveness.KeyOf(fsm.Process{Boot: srv.liveness.Place().Boot})) {
+	for _, p := range srv.peers.agents(liveness.KeyOf(schema.Process{Boot: srv.liveness.Place().Boot})) {
 		anchored = append(anchored, p.askAnchored(ctx, fences)...)
 	}
 	return anchored, nil
@@ -74,7 +75,7 @@ func (srv *server) anchoredAtAgents(ctx context.Context, fences []fsm.Fence) ([]
 // fences with an anchor at this node. If several agents watch a hold's process, a server also asks
 // those agents. If only one agent watches the process, its anchors are already known to the sender:
 // the sender is that agent, or a server on the same host, which asks the agent itself (see unanchored).
-func (srv *server) anchored(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error) {
+func (srv *server) anchored(ctx context.Context, fences []schema.Fence) ([]schema.Fence, error) {
 	anchored := append(srv.liveness.Anchored(fences), srv.anchoredByTies(ctx, fences)...)
 	keys := make(map[string]bool)
 	srv.replica.View(func(m *fsm.Machine) {
@@ -112,7 +113,7 @@ func (n *Node) neighbours() (list []*link) {
 //
 // No release answers this question with an error, so the only other error is errLinkDown.
 // server.anchored must never fail either: the asking node would free holds whose anchors are open.
-func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.Fence) {
+func (l *link) askAnchored(ctx context.Context, fences []schema.Fence) (list []schema.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, neighbourWait)
 	defer cancel()
 	b, err := l.ask(ctx, peerwire.AskAnchors, mustJSON(fences))
@@ -131,12 +132,12 @@ func (l *link) askAnchored(ctx context.Context, fences []fsm.Fence) (list []fsm.
 
 // askAnchored asks an agent which of the fences have an anchor there. It works like
 // link.askAnchored, but uses the connection that the agent has opened to this server.
-func (p *peer) askAnchored(ctx context.Context, fences []fsm.Fence) []fsm.Fence {
+func (p *peer) askAnchored(ctx context.Context, fences []schema.Fence) []schema.Fence {
 	b, err := p.query(ctx, peerwire.FrameAnchorQuery, fences, neighbourWait)
 	if errors.Is(err, errLinkDown) {
 		return nil
 	}
-	list, err := decoded[[]fsm.Fence](b, err)
+	list, err := decoded[[]schema.Fence](b, err)
 	if err != nil {
 		return fences
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -28,7 +28,7 @@ import (
 // after its parent has died, as a command under lockersh may.
 type parentAndChild struct {
 	parent *exec.Cmd
-	fsm.Process
+	schema.Process
 	conn     *os.File
 	endChild io.Closer // closing this pipe ends the child
 }
@@ -63,13 +63,13 @@ func newParentAndChild(t testing.TB, addr string) *parentAndChild {
 	must(t, err)
 	return &parentAndChild{
 		parent: cmd, conn: file, endChild: wake,
-		Process: fsm.Process{Host: "h", PID: p.PID, Start: p.Start, Boot: liveness.ThisPlace().Boot},
+		Process: schema.Process{Host: "h", PID: p.PID, Start: p.Start, Boot: liveness.ThisPlace().Boot},
 	}
 }
 
 // anchor turns the connection into an anchor of the hold with this fence. Then the test closes
 // its own copy of the connection, so that only the child has the anchor open.
-func (f *parentAndChild) anchor(t testing.TB, fence fsm.Fence) {
+func (f *parentAndChild) anchor(t testing.TB, fence schema.Fence) {
 	t.Helper()
 	q := transport.Request{Verb: transport.VerbAnchor, Proto: 2, User: "u", Fence: uint64(fence), Host: f.Host, PID: f.PID, Start: f.Start, Boot: f.Boot}
 	_, err := f.conn.Write(q.Append(nil, false))
@@ -108,14 +108,14 @@ func (f *farm) clientPorts() (addrs []string) {
 }
 
 // awaitDeath waits until a node knows that a process is dead.
-func (n *Node) awaitDeath(t testing.TB, p fsm.Process) {
+func (n *Node) awaitDeath(t testing.TB, p schema.Process) {
 	t.Helper()
 	must(t, waitUntil("death of "+strconv.Itoa(int(p.PID))+" at "+n.Name(), func() bool {
 		return n.liveness.HasEnded(p)
 	}))
 }
 
-func (n *Node) mustAcquire(t testing.TB, a fsm.Acquire, notify func(fsm.Event)) fsm.Result {
+func (n *Node) mustAcquire(t testing.TB, a schema.Acquire, notify func(schema.Event)) schema.Result {
 	t.Helper()
 	_, res, err := n.Acquire(t.Context(), a, notify)
 	must(t, err)
@@ -147,12 +147,12 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 			for i := range nodes {
 				proc := newParentAndChild(t, addrs[i])
 				holder := fmt.Sprint("holder", i)
-				ask := fsm.Acquire{Owner: holder, Locks: []string{"a"}, Process: proc.Process, Autounlock: true}
+				ask := schema.Acquire{Owner: holder, Locks: []string{"a"}, Process: proc.Process, Autounlock: true}
 				// Lock b has no anchor. Its release shows that the death was reported.
 				unanchored := ask
 				unanchored.Locks = []string{"b"}
-				res := f.nodes[0].mustAcquire(t, ask, func(fsm.Event) {})
-				if res.Code != fsm.Granted || f.nodes[0].mustAcquire(t, unanchored, func(fsm.Event) {}).Code != fsm.Granted {
+				res := f.nodes[0].mustAcquire(t, ask, func(schema.Event) {})
+				if res.Code != schema.Granted || f.nodes[0].mustAcquire(t, unanchored, func(schema.Event) {}).Code != schema.Granted {
 					t.Fatalf("lock a: got %+v; want both a and b granted", res)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -163,7 +163,7 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 					*simWaiter
 					lock string
 				}{{next, "a"}, {other, "b"}} {
-					if res := w.node.mustAcquire(t, fsm.Acquire{Owner: w.owner, Locks: []string{w.lock}, Block: true}, w.notify); res.Code != fsm.Queued {
+					if res := w.node.mustAcquire(t, schema.Acquire{Owner: w.owner, Locks: []string{w.lock}, Block: true}, w.notify); res.Code != schema.Queued {
 						t.Fatalf("got %+v, want queued", res)
 					}
 				}
@@ -189,8 +189,8 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 				must(t, proc.endChild.Close())
 				a := next.fence(ctx, t)
 				t.Logf("time from the end of the child to the grant: %v", time.Since(ended))
-				for _, fence := range []fsm.Fence{a, b} {
-					_, err := f.nodes[0].Submit(ctx, fsm.Release{Fence: fence})
+				for _, fence := range []schema.Fence{a, b} {
+					_, err := f.nodes[0].Submit(ctx, schema.Release{Fence: fence})
 					must(t, err)
 				}
 			}
@@ -202,11 +202,11 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 func TestNoReportEndsAHoldBeforeItsAnchor(t *testing.T) {
 	testenv.Slow(t)
 	n := newFarm(t, 1).nodes[0]
-	must(t, waitUntil("the latest format", func() bool { return n.server.format() == fsm.LatestFormat }))
+	must(t, waitUntil("the latest format", func() bool { return n.server.format() == schema.LatestFormat }))
 	shepherd, p := sleeper(t)
 	p.Host = n.self.host
-	job := fsm.Acquire{Owner: "job", Locks: []string{"a"}, Process: p, Autounlock: true, Anchors: true, Extras: fsm.Extras{Notice: 20_000}}
-	fence := n.mustAcquire(t, job, func(fsm.Event) {}).Fence
+	job := schema.Acquire{Owner: "job", Locks: []string{"a"}, Process: p, Autounlock: true, Anchors: true, Extras: schema.Extras{Notice: 20_000}}
+	fence := n.mustAcquire(t, job, func(schema.Event) {}).Fence
 	must(t, shepherd.Process.Kill())
 	_ = shepherd.Wait()
 	must(t, n.Dead(t.Context(), p))
@@ -215,9 +215,9 @@ func TestNoReportEndsAHoldBeforeItsAnchor(t *testing.T) {
 	for i := uint64(1); i <= n.server.raft.LastIndex(); i++ {
 		var l raft.Log
 		must(t, n.server.entries.GetLog(i, &l))
-		e, _ := fsm.DecodeEntry(l.Data) // Raft's own entries have no proposals
+		e, _ := schema.DecodeEntry(l.Data) // Raft's own entries have no proposals
 		for _, proposal := range e.Proposals {
-			gone, _ := proposal.Command.(fsm.ProcessGone)
+			gone, _ := proposal.Command.(schema.ProcessGone)
 			if slices.Contains(gone.Fences, fence) && !gone.Unwatched {
 				t.Errorf("this report leaves no time for a move: %+v", gone)
 			}
@@ -225,7 +225,9 @@ func TestNoReportEndsAHoldBeforeItsAnchor(t *testing.T) {
 	}
 }
 
-func (n *Node) isAnchored(f fsm.Fence) bool { return len(n.liveness.Anchored([]fsm.Fence{f})) > 0 }
+func (n *Node) isAnchored(f schema.Fence) bool {
+	return len(n.liveness.Anchored([]schema.Fence{f})) > 0
+}
 
 // TestAnchorClosesWithItsHold makes anchors for a hold that is not granted yet, holds that end
 // in several ways, holds that have ended already, a renewed hold, and a process of another host.
@@ -233,10 +235,10 @@ func TestAnchorClosesWithItsHold(t *testing.T) {
 	f := newFarm(t, 1)
 	n := f.nodes[0]
 	_, p := sleeper(t)
-	acquire := func(lock string, p fsm.Process) fsm.Fence {
+	acquire := func(lock string, p schema.Process) schema.Fence {
 		t.Helper()
-		res := n.mustAcquire(t, fsm.Acquire{Owner: "amy", Locks: []string{lock}, Process: p, Autounlock: true}, func(fsm.Event) {})
-		if res.Code != fsm.Granted {
+		res := n.mustAcquire(t, schema.Acquire{Owner: "amy", Locks: []string{lock}, Process: p, Autounlock: true}, func(schema.Event) {})
+		if res.Code != schema.Granted {
 			t.Fatalf("got %+v, want granted", res)
 		}
 		return res.Fence
@@ -278,9 +280,9 @@ func TestAnchorClosesWithItsHold(t *testing.T) {
 		default:
 		}
 	})
-	for name, end := range map[string]fsm.Command{
-		"release": fsm.Release{Owner: "amy", Locks: []string{"z"}},
-		"break":   fsm.Break{Locks: []string{"z"}, By: "eve"},
+	for name, end := range map[string]schema.Command{
+		"release": schema.Release{Owner: "amy", Locks: []string{"z"}},
+		"break":   schema.Break{Locks: []string{"z"}, By: "eve"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fence := acquire("z", p)
@@ -317,7 +319,7 @@ func TestAnchorClosesWithItsHold(t *testing.T) {
 		if !n.isAnchored(fence) {
 			t.Error("the anchor is gone after a comparison with the table")
 		}
-		_, err = n.Submit(t.Context(), fsm.Release{Fence: fence})
+		_, err = n.Submit(t.Context(), schema.Release{Fence: fence})
 		must(t, err)
 		wait("released", ch)
 	})
@@ -352,7 +354,7 @@ func TestStoppingServerKeepsAnchoredHolds(t *testing.T) {
 	must(t, err)
 	s := clientport.Start(nodeForSessions{n}, []net.Listener{ln}, clientport.Config{Logger: testLogger(n.Name())})
 	proc := newParentAndChild(t, ln.Addr().String())
-	res := n.mustAcquire(t, fsm.Acquire{Owner: "amy", Locks: []string{"a"}, Process: proc.Process, Autounlock: true}, func(fsm.Event) {})
+	res := n.mustAcquire(t, schema.Acquire{Owner: "amy", Locks: []string{"a"}, Process: proc.Process, Autounlock: true}, func(schema.Event) {})
 	proc.anchor(t, res.Fence)
 	proc.die(t)
 	n.awaitDeath(t, proc.Process)

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -60,7 +61,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 				return nil, err
 			}
 			res, err := n.Status(ctx, transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
-			return fsm.AppendResult(nil, res), err
+			return schema.AppendResult(nil, res), err
 		},
 		peerwire.AskClaimStates: srv.comparison(peerwire.AskClaimStates, inJSON(func(_ context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
 			list = recoded(list, transport.ListFromUTF8)
@@ -72,7 +73,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		})),
 		peerwire.AskEnded:   inJSON(n.Ended),
 		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return srv.voterIDs(ctx), nil }),
-		peerwire.AskDead:    inJSON(func(ctx context.Context, p fsm.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
+		peerwire.AskDead:    inJSON(func(ctx context.Context, p schema.Process) (nothing, error) { return nothing{}, n.Dead(ctx, p) }),
 		peerwire.AskAnchors: inJSON(srv.anchored),
 		peerwire.AskWrites:  inJSON(srv.answerWrites),
 		peerwire.AskInvite:  inJSON(func(_ context.Context, i peerwire.Invitation) (nothing, error) { return nothing{}, srv.invited(i) }),
@@ -80,7 +81,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 
 		peerwire.AskEvents:   inJSON(agentfeed.NewSource(n.Subscribe, n.streams).Answer),
 		peerwire.AskReport:   inJSON(n.answerReports()),
-		peerwire.AskWatchers: inJSON(func(_ context.Context, p fsm.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
+		peerwire.AskWatchers: inJSON(func(_ context.Context, p schema.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
 		peerwire.AskHolds:    inJSON(srv.holds),
 		peerwire.AskToken:    inJSON(srv.token),
 		peerwire.AskFormat:   inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return srv.usedFormat(ctx) }),

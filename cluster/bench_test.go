@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
@@ -38,16 +38,16 @@ func (f *farm) pairs(b *testing.B, clients int) {
 	for i := range clients {
 		n := f.nodes[i%len(f.nodes)]
 		owner := fmt.Sprintf("owner%d", i)
-		acquire := fsm.Acquire{Owner: owner, Locks: []string{"lock-of-" + owner}, Block: true}
+		acquire := schema.Acquire{Owner: owner, Locks: []string{"lock-of-" + owner}, Block: true}
 		wg.Go(func() {
 			for left.Add(-1) >= 0 {
-				c, res, err := n.Acquire(ctx, acquire, func(fsm.Event) {})
-				if err != nil || res.Code != fsm.Granted {
+				c, res, err := n.Acquire(ctx, acquire, func(schema.Event) {})
+				if err != nil || res.Code != schema.Granted {
 					b.Errorf("acquire: got %+v, %v; want granted", res, err)
 					return
 				}
 				c.Forget()
-				if res, err = n.Submit(ctx, fsm.Release{Owner: owner, Fence: res.Fence}); err != nil || res.Code != fsm.Done {
+				if res, err = n.Submit(ctx, schema.Release{Owner: owner, Fence: res.Fence}); err != nil || res.Code != schema.Done {
 					b.Errorf("release: got %+v, %v; want done", res, err)
 					return
 				}

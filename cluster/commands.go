@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // commandWait bounds the wait for command lines from another node.
@@ -20,7 +21,7 @@ const commandWait = 300 * time.Millisecond
 // Commands returns the command lines of processes, or "" for those that are not known. The table does
 // not store command lines, so a server asks a node on each process's host. An agent returns only the
 // command lines of its own host.
-func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
+func (n *Node) Commands(ctx context.Context, list []schema.Process) []string {
 	lines := n.ownCommands(list)
 	if n.server != nil {
 		n.server.peers.askCommands(ctx, list, lines)
@@ -29,7 +30,7 @@ func (n *Node) Commands(ctx context.Context, list []fsm.Process) []string {
 }
 
 // askCommands fills in the empty lines. It asks a connected node on the host of each process in list.
-func (ps *peers) askCommands(ctx context.Context, list []fsm.Process, lines []string) {
+func (ps *peers) askCommands(ctx context.Context, list []schema.Process, lines []string) {
 	hosts := make(map[*peer][]int)
 	ps.mu.Lock()
 	for i, q := range list {
@@ -42,7 +43,7 @@ func (ps *peers) askCommands(ctx context.Context, list []fsm.Process, lines []st
 	var asked sync.WaitGroup
 	for p, indexes := range hosts {
 		asked.Go(func() {
-			var query []fsm.Process
+			var query []schema.Process
 			for _, i := range indexes {
 				query = append(query, list[i])
 			}
@@ -58,7 +59,7 @@ func (ps *peers) askCommands(ctx context.Context, list []fsm.Process, lines []st
 }
 
 // ownCommands returns the command lines of the processes on this host.
-func (n *Node) ownCommands(list []fsm.Process) []string {
+func (n *Node) ownCommands(list []schema.Process) []string {
 	return n.commandLines.Read(n.liveness.Place(), list, commandWait/2)
 }
 
@@ -76,5 +77,5 @@ func (srv *server) why(ctx context.Context, lock, asker string) (api.Why, error)
 	}
 	var l *view.Lock
 	srv.replica.View(func(m *fsm.Machine) { l = view.LockOf(m, r.now, lock, asker) })
-	return l.Why(time.Now(), func(list []fsm.Process) []string { return srv.commands(ctx, list) }), nil
+	return l.Why(time.Now(), func(list []schema.Process) []string { return srv.commands(ctx, list) }), nil
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/simhooks"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/replacing"
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -242,12 +242,12 @@ const (
 	maxExpect    = 9
 )
 
-// latestFormat is lower than fsm.LatestFormat only in a simulation of an upgrade.
+// latestFormat is lower than schema.LatestFormat only in a simulation of an upgrade.
 func (c *Config) latestFormat() uint64 {
 	if c.Simulation != nil {
 		return c.Simulation.Format
 	}
-	return fsm.LatestFormat
+	return schema.LatestFormat
 }
 
 // withDefaults sets the defaults of empty fields, and checks the configuration.
@@ -260,7 +260,7 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	c.BootstrapExpect = cmp.Or(c.BootstrapExpect, 1)
 	c.MaxClients = cmp.Or(c.MaxClients, 200_000)
-	c.Memory = min(max(c.Memory, 0), fsm.MaxMemory)
+	c.Memory = min(max(c.Memory, 0), schema.MaxMemory)
 	c.HangupGrace = cmp.Or(c.HangupGrace, 30*time.Second)
 	c.ClientIdle = cmp.Or(c.ClientIdle, 5*time.Minute)
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)

@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -24,7 +25,7 @@ import (
 // Otherwise a node on that host has to check the report: the one whose name sorts first. If that node
 // is a server, Dead forwards the report to it. An agent cannot be asked, so Dead returns an error;
 // the agent reports the death by itself.
-func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
+func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 	own := ident.SameHost(n.self.host, p.Host) || p.Host == n.cfg.Host && p.Host != ""
 	if own {
 		if pidprobe.Check(liveness.Probed(p)) != pidprobe.Dead {
@@ -61,7 +62,7 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	if !own && hasNamesakes(list) {
 		return fmt.Errorf("cannot tell which process %d has ended: several boots or containers have the name %s", p.PID, p.Host)
 	}
-	gone := fsm.ProcessGone{Process: p, Unwatched: !watched}
+	gone := schema.ProcessGone{Process: p, Unwatched: !watched}
 	for _, c := range list {
 		switch {
 		case own && !n.liveness.Place().Lost(c.Process):
@@ -73,7 +74,7 @@ func (n *Node) Dead(ctx context.Context, p fsm.Process) error {
 	}
 	gone.Fences, err = n.unanchored(ctx, gone.Fences)
 	if err == nil && gone.Unwatched {
-		var spared []fsm.Fence
+		var spared []schema.Fence
 		spared, err = n.server.askSpared(ctx, sparedQuery{Fences: gone.Fences})
 		gone.Fences = without(gone.Fences, spared)
 	}
@@ -100,13 +101,13 @@ func hasNamesakes(list []liveness.Hold) bool {
 
 // awaitOrphans waits until each orphaned hold among the fences has ended or moved. A client that has
 // reported a death expects to find the lock free afterwards.
-func (srv *server) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Duration(fsm.MoveTime)*time.Millisecond)
+func (srv *server) awaitOrphans(ctx context.Context, fences []schema.Fence) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Duration(schema.MoveTime)*time.Millisecond)
 	defer cancel()
 	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, 100*time.Millisecond) {
 		orphans := false
 		err := srv.view(ctx, func(m *fsm.Machine) {
-			orphans = slices.ContainsFunc(fences, func(f fsm.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned() != nil })
+			orphans = slices.ContainsFunc(fences, func(f schema.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned() != nil })
 		})
 		if err != nil || !orphans {
 			return
@@ -117,7 +118,7 @@ func (srv *server) awaitOrphans(ctx context.Context, fences []fsm.Fence) {
 // forwardDeath passes a client's report to m, the node on the process's host. If that node is
 // disconnected, or is an agent (links go only to servers), forwardDeath returns an error and the
 // lock stays held.
-func (rt *router) forwardDeath(ctx context.Context, m gossip.Member, p fsm.Process) error {
+func (rt *router) forwardDeath(ctx context.Context, m gossip.Member, p schema.Process) error {
 	l := rt.link(m.ID)
 	if l == nil {
 		return fmt.Errorf("cannot check whether process %d has ended: node %s on its host is an agent, or disconnected", p.PID, m.Name)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -28,7 +29,7 @@ func (lead *leaderTerm) findDeadlocks(ctx context.Context) {
 			took = time.Since(began)
 		})
 		if changed {
-			_, _ = lead.do(ctx, fsm.FindDeadlocks{}) // after an error, the next round tries again
+			_, _ = lead.do(ctx, schema.FindDeadlocks{}) // after an error, the next round tries again
 		} else {
 			searched = index
 		}

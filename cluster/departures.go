@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -129,7 +130,7 @@ func (ps *peers) correctAgents(list []api.Member) []api.Member {
 func (srv *server) sweepDeparted() {
 	var due map[string]time.Time
 	for ctx := srv.life.ctx; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, sweepEvery) {
-		inTable := make(map[fsm.Incarnation]bool)
+		inTable := make(map[schema.Incarnation]bool)
 		srv.replica.View(func(m *fsm.Machine) {
 			for _, node := range m.Nodes() {
 				inTable[node.Incarnation] = true
@@ -145,10 +146,10 @@ func (srv *server) sweepDeparted() {
 }
 
 // forget deletes old departures, and the contact times of disconnected incarnations that are not in the table.
-func (ps *peers) forget(inTable map[fsm.Incarnation]bool) {
+func (ps *peers) forget(inTable map[schema.Incarnation]bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	maps.DeleteFunc(ps.lastContact, func(inc fsm.Incarnation, _ time.Time) bool { return !inTable[inc] && ps.byIncarnation[inc] == nil })
+	maps.DeleteFunc(ps.lastContact, func(inc schema.Incarnation, _ time.Time) bool { return !inTable[inc] && ps.byIncarnation[inc] == nil })
 	ps.departed = slices.DeleteFunc(ps.departed, func(d departure) bool { return time.Since(d.at) > departureKept })
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // faultyLog is a log whose writes can be made to fail or hang.
@@ -73,7 +73,7 @@ func TestADiskErrorEndsTheNode(t *testing.T) {
 	s.grow(1)
 	n := s.leader()
 	log.set(syscall.EIO, nil)
-	_, _, err := n.Acquire(context.Background(), fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, func(fsm.Event) {})
+	_, _, err := n.Acquire(context.Background(), schema.Acquire{Owner: "amy", Locks: []string{"a"}}, func(schema.Event) {})
 	if !errors.Is(err, clientport.ErrClosed) {
 		t.Errorf("acquire: got error %v, want %v", err, clientport.ErrClosed)
 	}
@@ -100,10 +100,10 @@ func TestServersReturnWithTheirDisks(t *testing.T) {
 						nodes = append(nodes, n)
 					}
 				}
-				ask := func(n *Node, owner string) (fsm.Code, error) {
+				ask := func(n *Node, owner string) (schema.Code, error) {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					defer cancel()
-					res, err := n.Submit(ctx, fsm.Acquire{Owner: owner, Locks: []string{"a"}})
+					res, err := n.Submit(ctx, schema.Acquire{Owner: owner, Locks: []string{"a"}})
 					return res.Code, err
 				}
 				_, _ = ask(nodes[0], "amy")
@@ -117,7 +117,7 @@ func TestServersReturnWithTheirDisks(t *testing.T) {
 				for i, n := range nodes {
 					serves := (i < tt.from || i >= tt.to) && 2*(tt.to-tt.from) < tt.servers
 					code, err := ask(n, "bob")
-					if serves && code != fsm.Busy || !serves && !errors.Is(err, errNoLeader) {
+					if serves && code != schema.Busy || !serves && !errors.Is(err, errNoLeader) {
 						t.Errorf("server %d during the hang: got %v, %v; want it to serve: %v", i, code, err, serves)
 					}
 					status, _ := n.Report(t.Context(), false)
@@ -131,7 +131,7 @@ func TestServersReturnWithTheirDisks(t *testing.T) {
 				for i, n := range nodes {
 					code, err := ask(n, "bob")
 					err = errors.Join(err, n.Ready(t.Context()))
-					if code != fsm.Busy || err != nil {
+					if code != schema.Busy || err != nil {
 						t.Errorf("server %d after the hang: got %v, %v; want busy", i, code, err)
 					}
 				}
@@ -149,16 +149,16 @@ func TestWaitersOfAHangingServerArePassedOver(t *testing.T) {
 		defer s.close()
 		hung, leader := s.follower(), s.leader()
 		wantNext := func(holder, next string) {
-			res, err := leader.Submit(t.Context(), fsm.Release{Owner: holder, Locks: []string{"x"}})
+			res, err := leader.Submit(t.Context(), schema.Release{Owner: holder, Locks: []string{"x"}})
 			if err != nil || res.Owner != next {
 				t.Errorf("after %s: got %+v and %v, want a grant to %s", holder, res, err, next)
 			}
 		}
-		simAcquire(t.Context(), t, leader, "ann", fsm.Granted)
-		simAcquire(t.Context(), t, hung, "bob", fsm.Queued)
+		simAcquire(t.Context(), t, leader, "ann", schema.Granted)
+		simAcquire(t.Context(), t, hung, "bob", schema.Queued)
 		hang := make(chan struct{})
 		s.disks[hung.Name()].Log.(*faultyLog).set(nil, hang)
-		simAcquire(t.Context(), t, leader, "cat", fsm.Queued)
+		simAcquire(t.Context(), t, leader, "cat", schema.Queued)
 		time.Sleep(raftstore.HangTime + 5*time.Second)
 		wantNext("ann", "cat")
 		close(hang)
@@ -177,11 +177,11 @@ func TestAStalledCommitCostsNoHolderItsLock(t *testing.T) {
 			defer s.close()
 			n, ctx, locks := s.leader(), t.Context(), []string{"x"}
 			time.Sleep(5 * time.Second)
-			silent := fsm.Acquire{Owner: "ann", Locks: locks}
+			silent := schema.Acquire{Owner: "ann", Locks: locks}
 			silent.Failover = 10_000
-			_, held, err := n.Acquire(ctx, silent, func(fsm.Event) {})
+			_, held, err := n.Acquire(ctx, silent, func(schema.Event) {})
 			must(t, err)
-			waiter, _, err := n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: locks, Block: true}, func(fsm.Event) {})
+			waiter, _, err := n.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: locks, Block: true}, func(schema.Event) {})
 			must(t, err)
 
 			time.Sleep(6 * time.Second)
@@ -189,17 +189,17 @@ func TestAStalledCommitCostsNoHolderItsLock(t *testing.T) {
 			s.disks[n.Name()].Log.(*faultyLog).set(nil, hang)
 			time.AfterFunc(7*time.Second, func() { close(hang) })
 			var calls sync.WaitGroup
-			calls.Go(func() { _, _ = n.Submit(ctx, fsm.Release{Owner: "cat", Locks: []string{"y"}}) })
+			calls.Go(func() { _, _ = n.Submit(ctx, schema.Release{Owner: "cat", Locks: []string{"y"}}) })
 			time.Sleep(time.Second)
 			if holderReturns {
-				calls.Go(func() { _, _ = n.Submit(ctx, fsm.Renew{Owner: "ann", Fence: held.Fence}) })
+				calls.Go(func() { _, _ = n.Submit(ctx, schema.Renew{Owner: "ann", Fence: held.Fence}) })
 			} else {
 				waiter.Cancel()
 			}
 			calls.Wait()
 			time.Sleep(7 * time.Second)
 			res, err := n.Status(ctx, "ann", locks)
-			if err != nil || res.Code != fsm.Granted {
+			if err != nil || res.Code != schema.Granted {
 				t.Errorf("the holder returns: %v; got %+v and %v, want its hold", holderReturns, res, err)
 			}
 		})

@@ -87,7 +87,7 @@
 // ended.
 //
 //  1. internal/liveness: when a process has ended, Watch.died and Watch.report make
-//     a report, an fsm.ProcessGone. It names the holds that end. Holds with an open anchor are
+//     a report, an schema.ProcessGone. It names the holds that end. Holds with an open anchor are
 //     left out until the anchor closes, and holds with pending writes until the node has synced.
 //  2. processes.go: the callback Report in Node.newLiveness submits the report like a client's
 //     command. Until the answer comes, gossip spreads it too. Gossip may reach the leader when this node cannot, and

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // startSingle starts a server with the configuration of the single server s1.
@@ -19,7 +19,7 @@ func TestSimulatedCopyOfASingleServerStops(t *testing.T) {
 		second := l.startSingle("192.0.2.2")
 		l.within(5*time.Second, "the copy stops", func() bool { return errors.Is(second.Err(), ErrRemoved) })
 		got := l.all[0].try("db")
-		if got.Code != fsm.Granted {
+		if got.Code != schema.Granted {
 			t.Errorf("the first server answers %+v, want a grant", got)
 		}
 	})

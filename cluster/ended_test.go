@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestEveryNodeKnowsWhyAHoldEnded ends a hold through one node. As soon as that node has
@@ -21,20 +21,20 @@ func TestEveryNodeKnowsWhyAHoldEnded(t *testing.T) {
 		nodes := []*Node{s.start("agent"), s.nodes["n1"], s.nodes["n2"], s.nodes["n3"]}
 		for i, n := range nodes {
 			for _, end := range []struct {
-				command func(fsm.Fence) fsm.Command
-				want    fsm.Cause
+				command func(schema.Fence) schema.Command
+				want    schema.Cause
 			}{
-				{func(f fsm.Fence) fsm.Command { return fsm.Release{Fence: f} }, fsm.CauseOwner},
-				{func(f fsm.Fence) fsm.Command { return fsm.Break{Locks: []string{"x"}, Fence: f, By: "bob"} }, fsm.CauseBroken},
+				{func(f schema.Fence) schema.Command { return schema.Release{Fence: f} }, schema.CauseOwner},
+				{func(f schema.Fence) schema.Command { return schema.Break{Locks: []string{"x"}, Fence: f, By: "bob"} }, schema.CauseBroken},
 			} {
-				_, held, err := n.Acquire(ctx, fsm.Acquire{Owner: "ann", Locks: []string{"x"}}, func(fsm.Event) {})
-				if err != nil || held.Code != fsm.Granted {
+				_, held, err := n.Acquire(ctx, schema.Acquire{Owner: "ann", Locks: []string{"x"}}, func(schema.Event) {})
+				if err != nil || held.Code != schema.Granted {
 					t.Fatalf("got %+v, %v; want granted", held, err)
 				}
-				if got, err := nodes[(i+1)%len(nodes)].Ended(ctx, held.Fence); err != nil || got != fsm.CauseNone {
+				if got, err := nodes[(i+1)%len(nodes)].Ended(ctx, held.Fence); err != nil || got != schema.CauseNone {
 					t.Errorf("while it is held: got cause %v, %v; want none", got, err)
 				}
-				if res, err := n.Submit(ctx, end.command(held.Fence)); err != nil || res.Code != fsm.Done {
+				if res, err := n.Submit(ctx, end.command(held.Fence)); err != nil || res.Code != schema.Done {
 					t.Fatalf("got %+v, %v; want done", res, err)
 				}
 				for _, o := range nodes {

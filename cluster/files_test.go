@@ -12,7 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -48,7 +48,7 @@ func TestServersWarnOfTheirLostFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(3)
-	if res, err := f.leader().Submit(t.Context(), fsm.Acquire{Owner: "amy", Locks: []string{"a"}}); err != nil || res.Code != fsm.Granted {
+	if res, err := f.leader().Submit(t.Context(), schema.Acquire{Owner: "amy", Locks: []string{"a"}}); err != nil || res.Code != schema.Granted {
 		t.Errorf("got %+v, %v; want a grant", res, err)
 	}
 	for _, path := range []string{paths[1], paths[2]} {

@@ -6,11 +6,12 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // Servers that are installed anew form a cluster that knows nothing of the former one, whose jobs may still
-// run. The new cluster can learn that only from the nodes and holders that call it: see fsm.Settle. This file
+// run. The new cluster can learn that only from the nodes and holders that call it: see schema.Settle. This file
 // is about the nodes. The client port reports the holders.
 
 // formerCallers are the nodes that take this server for one of another cluster.
@@ -58,7 +59,7 @@ func (srv *server) settleForFormer(lead *leaderTerm) {
 	var may bool
 	srv.replica.View(func(m *fsm.Machine) { may = m.MaySettle() })
 	if may && len(srv.formerNodes()) > 0 {
-		lead.enqueue(fsm.Proposal{Command: fsm.Settle{}}, func(fsm.Result, error) {}) // after an error, watchFormer tries again
+		lead.enqueue(schema.Proposal{Command: schema.Settle{}}, func(schema.Result, error) {}) // after an error, watchFormer tries again
 	}
 }
 

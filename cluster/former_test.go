@@ -10,12 +10,12 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func (h *lanHost) try(lock string) fsm.Result {
+func (h *lanHost) try(lock string) schema.Result {
 	h.lan.t.Helper()
-	_, res, err := h.Acquire(context.Background(), fsm.Acquire{Owner: "o", Locks: []string{lock}}, func(fsm.Event) {})
+	_, res, err := h.Acquire(context.Background(), schema.Acquire{Owner: "o", Locks: []string{lock}}, func(schema.Event) {})
 	nodetest.Must(h.lan.t, err)
 	return res
 }
@@ -41,11 +41,11 @@ func TestSimulatedNewClusterWaitsForTheJobsOfAFormerOne(t *testing.T) {
 					status, _ := agent.Report(context.Background(), false)
 					return len(status.Problems) == 1 && strings.HasSuffix(status.Problems[0].Text, "belong to another cluster: s1")
 				})
-				if res := s.try("db"); res.Code != fsm.Busy || res.Owner != fsm.OwnerSettling {
+				if res := s.try("db"); res.Code != schema.Busy || res.Owner != schema.OwnerSettling {
 					t.Errorf("got %+v, want a cluster that settles", res)
 				}
 				time.Sleep(time.Minute)
-				if res := s.try("db"); res.Code != fsm.Granted || res.Fence <= old.Fence {
+				if res := s.try("db"); res.Code != schema.Granted || res.Fence <= old.Fence {
 					t.Errorf("after a minute: got %+v, want a fence above %d", res, old.Fence)
 				}
 				if l.logged("jobs of a former cluster") == "" {
@@ -72,7 +72,7 @@ func TestSimulatedAgentKnowsTheClusterOfItsFirstGrant(t *testing.T) {
 			s := l.start(Config{Name: "s1", Advertise: "s1", DataDir: t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: 1}, "192.0.2.1")
 			s.awaitReady()
 			time.Sleep(30 * time.Second)
-			if res := s.try("db"); res.Owner != fsm.OwnerSettling {
+			if res := s.try("db"); res.Owner != schema.OwnerSettling {
 				t.Errorf("the server was replaced %v after a grant: got %+v, want a cluster that settles", lasts, res)
 			}
 		})
@@ -93,7 +93,7 @@ func TestSimulatedAgentIsReadyOnlyWithAMajority(t *testing.T) {
 				l.within(30*time.Second, "the agent is not ready", func() bool { return agent.Ready(context.Background()) != nil })
 				l.net.Heal()
 				agent.awaitReady()
-				if res := agent.try("db"); res.Code != fsm.Granted {
+				if res := agent.try("db"); res.Code != schema.Granted {
 					t.Errorf("with a majority again: got %+v", res)
 				}
 			})

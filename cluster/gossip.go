@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func (n *Node) openGossip() (err error) {
@@ -36,29 +37,29 @@ func (n *Node) openGossip() (err error) {
 	return err
 }
 
-func (n *Node) heardDeath(gone fsm.ProcessGone) {
+func (n *Node) heardDeath(gone schema.ProcessGone) {
 	if lead := n.router.leading.Load(); lead != nil {
 		lead.heardDeath(gone)
 	}
 }
 
 // heardDeath handles a report that gossip has carried. Its node may not have synced, so it ends no hold with pending writes.
-func (lead *leaderTerm) heardDeath(gone fsm.ProcessGone) {
+func (lead *leaderTerm) heardDeath(gone schema.ProcessGone) {
 	lead.replica.View(func(m *fsm.Machine) {
-		gone.Fences = slices.DeleteFunc(gone.Fences, func(f fsm.Fence) bool { return liveness.AwaitsSync(m.Hold(f)) })
+		gone.Fences = slices.DeleteFunc(gone.Fences, func(f schema.Fence) bool { return liveness.AwaitsSync(m.Hold(f)) })
 	})
 	if lead.isNews(gone) {
-		lead.enqueue(fsm.Proposal{Command: gone}, func(fsm.Result, error) {})
+		lead.enqueue(schema.Proposal{Command: gone}, func(schema.Result, error) {})
 	}
 }
 
 // isNews reports whether the process still has a hold or waiter that the report names. A node that is
 // cut off from the leader gets no answer, and so repeats its report for as long as that lasts.
-func (lead *leaderTerm) isNews(gone fsm.ProcessGone) (news bool) {
+func (lead *leaderTerm) isNews(gone schema.ProcessGone) (news bool) {
 	lead.replica.View(func(m *fsm.Machine) {
 		holds, waits := m.ByProcess(gone.Process.Host, gone.Process.PID)
-		news = slices.ContainsFunc(holds, func(h *fsm.Hold) bool { return slices.Contains(gone.Fences, h.Fence) }) ||
-			slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return slices.Contains(gone.Tickets, w.Ticket) })
+		news = slices.ContainsFunc(holds, func(h *schema.Hold) bool { return slices.Contains(gone.Fences, h.Fence) }) ||
+			slices.ContainsFunc(waits, func(w *schema.Wait) bool { return slices.Contains(gone.Tickets, w.Ticket) })
 	})
 	return news
 }

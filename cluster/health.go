@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -140,7 +141,7 @@ func (srv *server) addLimits(f *health.Facts) {
 	f.History, f.Flaw = srv.history.Err(), srv.replica.Flaw()
 	now := srv.replica.Now()
 	srv.replica.View(func(m *fsm.Machine) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })
-	f.Limits = append(f.Limits, fsm.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})
+	f.Limits = append(f.Limits, schema.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})
 }
 
 // addHealth runs the health checks, and adds their results to a status.

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -108,7 +109,7 @@ func (srv *server) fetchHistory() {
 }
 
 // Note adds an administrator's action to the history.
-func (n *Node) Note(note fsm.Note) {
+func (n *Node) Note(note schema.Note) {
 	ctx, cancel := context.WithTimeoutCause(n.life.ctx, noteWait, fmt.Errorf("no answer within %v", noteWait))
 	defer cancel()
 	if _, err := n.Submit(ctx, note.Shortened()); err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -15,7 +15,7 @@ func TestServerWithoutRecordsAsksTheOthers(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	f := newFarm(t, 2)
-	for _, c := range []fsm.Command{fsm.Acquire{Owner: "amy", Locks: []string{"caf\xe9"}}, fsm.Release{Owner: "amy", Locks: []string{"caf\xe9"}}} {
+	for _, c := range []schema.Command{schema.Acquire{Owner: "amy", Locks: []string{"caf\xe9"}}, schema.Release{Owner: "amy", Locks: []string{"caf\xe9"}}} {
 		_, err := f.leader().Submit(t.Context(), c)
 		nodetest.Must(t, err)
 	}

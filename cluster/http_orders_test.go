@@ -27,6 +27,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -471,7 +472,7 @@ func FuzzOrderRequest(f *testing.F) {
 		if err != nil && !errors.As(err, &no) {
 			t.Fatalf("got error %v, want a refusal", err)
 		}
-		if err == nil && fsm.Validate(c) != nil {
+		if err == nil && schema.Validate(c) != nil {
 			t.Fatalf("accepted %+v, which the table refuses", c)
 		}
 	})

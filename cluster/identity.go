@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/successor"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // identity says which node this is, and to which cluster it belongs.
@@ -22,7 +22,7 @@ type identity struct {
 	addr    string // address of the peer port, as other nodes reach it
 	started time.Time
 
-	computer fsm.Computer // set before the role starts
+	computer schema.Computer // set before the role starts
 
 	mu      sync.Mutex        // guards removed, and the fields of stored once the node runs
 	stored  *datadir.Identity // nil with Config.Stores

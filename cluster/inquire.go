@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Inquire answers a question about the table. The read is linearizable, unless q.Stale is set.
@@ -54,7 +55,7 @@ func (srv *server) answerQuestion(ctx context.Context, payload []byte) ([]byte, 
 	})
 }
 
-func (srv *server) read(now fsm.Millis, q question.Question) (r *question.Reading) {
+func (srv *server) read(now schema.Millis, q question.Question) (r *question.Reading) {
 	srv.replica.Exclusive(func(m *fsm.Machine) { r = question.Read(m, now, q) })
 	return r
 }

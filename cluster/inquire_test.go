@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/question"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -48,15 +48,15 @@ func newInquiry(t *testing.T, s *sim, unknown ...byte) *inquiry {
 	q.agent = s.start("agent")
 	time.Sleep(10 * time.Second) // until the cluster uses the latest format
 	fillTable(t, q.leader)
-	q.submit(fsm.Pause{Scope: fsm.ScopePrefix, Name: "caf\xe9exclusive-"}, fsm.Pause{Scope: fsm.ScopeLock, Name: inquiredLock},
-		fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}, fsm.SetSlots{Lock: inquiredPool, Count: 3},
-		fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: inquiredPool, Slots: []uint32{1}}})
+	q.submit(schema.Pause{Scope: schema.ScopePrefix, Name: "caf\xe9exclusive-"}, schema.Pause{Scope: schema.ScopeLock, Name: inquiredLock},
+		schema.Pause{Scope: schema.ScopeHost, Name: "h1"}, schema.SetSlots{Lock: inquiredPool, Count: 3},
+		schema.PauseSlots{PoolSlots: schema.PoolSlots{Lock: inquiredPool, Slots: []uint32{1}}})
 	return q
 }
 
-func (q *inquiry) submit(commands ...fsm.Command) {
+func (q *inquiry) submit(commands ...schema.Command) {
 	for _, c := range commands {
-		if res, err := q.leader.Submit(q.t.Context(), c); err != nil || res.Code == fsm.Refused {
+		if res, err := q.leader.Submit(q.t.Context(), c); err != nil || res.Code == schema.Refused {
 			q.t.Fatalf("%+v: got %+v, %v", c, res, err)
 		}
 	}
@@ -64,7 +64,7 @@ func (q *inquiry) submit(commands ...fsm.Command) {
 
 func (q *inquiry) addHolds(prefix string, n int) {
 	for i := range n {
-		q.submit(fsm.Acquire{Owner: "far_1_eve", Locks: []string{fmt.Sprint(prefix, i)}, Process: fsm.Process{Host: "far", PID: 1}})
+		q.submit(schema.Acquire{Owner: "far_1_eve", Locks: []string{fmt.Sprint(prefix, i)}, Process: schema.Process{Host: "far", PID: 1}})
 	}
 }
 
@@ -91,7 +91,7 @@ func (q *inquiry) askAll(n *Node) map[string]string {
 	} {
 		got[path] = q.request(n, path, "")
 	}
-	drain := fsm.Paused{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}}
+	drain := schema.Paused{Pause: schema.Pause{Scope: schema.ScopeHost, Name: "h1"}}
 	for _, ask := range []question.Question{
 		{Topic: question.Waiters, Prefix: "caf\xe9ex"},
 		{Topic: question.Drained, Pause: drain},

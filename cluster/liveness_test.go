@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -26,7 +27,7 @@ func watchProcesses(dead func(pidprobe.Process), warn func(error)) (Processes, e
 }
 
 // sleeper starts a process that can hold locks. It is killed at the end of the test.
-func sleeper(t testing.TB) (*exec.Cmd, fsm.Process) {
+func sleeper(t testing.TB) (*exec.Cmd, schema.Process) {
 	t.Helper()
 	cmd := exec.Command("sleep", "600")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -38,7 +39,7 @@ func sleeper(t testing.TB) (*exec.Cmd, fsm.Process) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return cmd, fsm.Process{Host: "h", PID: p.PID, Start: p.Start, Boot: liveness.ThisPlace().Boot}
+	return cmd, schema.Process{Host: "h", PID: p.PID, Start: p.Start, Boot: liveness.ThisPlace().Boot}
 }
 
 // TestALockLastsAsLongAsItsProcess kills a holder's process with SIGKILL, and does not reap it.
@@ -53,13 +54,13 @@ func TestALockLastsAsLongAsItsProcess(t *testing.T) {
 	for i := range 20 {
 		cmd, p := sleeper(t)
 		holder := fmt.Sprintf("holder%d", i)
-		_, res, err := f.nodes[i%3].Acquire(ctx, fsm.Acquire{Owner: holder, Locks: []string{"a"}, Block: true, Process: p, Autounlock: true}, func(fsm.Event) {})
-		if err != nil || res.Code != fsm.Granted {
+		_, res, err := f.nodes[i%3].Acquire(ctx, schema.Acquire{Owner: holder, Locks: []string{"a"}, Block: true, Process: p, Autounlock: true}, func(schema.Event) {})
+		if err != nil || res.Code != schema.Granted {
 			t.Fatalf("%s: got %+v, %v; want granted", holder, res, err)
 		}
 		w := &simWaiter{owner: fmt.Sprintf("waiter%d", i), node: f.nodes[(i+1)%3], told: make(chan struct{})}
-		_, res, err = w.node.Acquire(ctx, fsm.Acquire{Owner: w.owner, Locks: []string{"a"}, Block: true}, w.notify)
-		if err != nil || res.Code != fsm.Queued {
+		_, res, err = w.node.Acquire(ctx, schema.Acquire{Owner: w.owner, Locks: []string{"a"}, Block: true}, w.notify)
+		if err != nil || res.Code != schema.Queued {
 			t.Fatalf("%s: got %+v, %v; want queued", w.owner, res, err)
 		}
 		died := time.Now()
@@ -68,7 +69,7 @@ func TestALockLastsAsLongAsItsProcess(t *testing.T) {
 		}
 		fence := w.fence(ctx, t)
 		took = append(took, time.Since(died))
-		if _, err := w.node.Submit(ctx, fsm.Release{Fence: fence}); err != nil {
+		if _, err := w.node.Submit(ctx, schema.Release{Fence: fence}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -84,7 +85,7 @@ func TestAStoppedProcessKeepsItsLock(t *testing.T) {
 	defer cancel()
 	cmd, p := sleeper(t)
 	n := f.nodes[0]
-	if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{"a"}, Process: p, Autounlock: true}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+	if _, res, err := n.Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{"a"}, Process: p, Autounlock: true}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 		t.Fatalf("got %+v, %v; want granted", res, err)
 	}
 	if err := cmd.Process.Signal(syscall.SIGSTOP); err != nil {
@@ -93,13 +94,13 @@ func TestAStoppedProcessKeepsItsLock(t *testing.T) {
 	// Kill a second holder, and wait until the node reports its death. If the node had mistaken the
 	// stopped process for a dead one, it would have reported that by then.
 	other, q := sleeper(t)
-	if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"b"}, Process: q, Autounlock: true}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+	if _, res, err := n.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: []string{"b"}, Process: q, Autounlock: true}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 		t.Fatalf("got %+v, %v; want granted", res, err)
 	}
 	if err := other.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "carl", Locks: []string{"b"}, Block: true}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted && res.Code != fsm.Queued {
+	if _, res, err := n.Acquire(ctx, schema.Acquire{Owner: "carl", Locks: []string{"b"}, Block: true}, func(schema.Event) {}); err != nil || res.Code != schema.Granted && res.Code != schema.Queued {
 		t.Fatalf("got %+v, %v; want granted or queued", res, err)
 	}
 	for {
@@ -107,11 +108,11 @@ func TestAStoppedProcessKeepsItsLock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if res.Code == fsm.Granted {
+		if res.Code == schema.Granted {
 			break
 		}
 	}
-	if res, err := n.Status(ctx, "amy", []string{"a"}); err != nil || res.Code != fsm.Granted {
+	if res, err := n.Status(ctx, "amy", []string{"a"}); err != nil || res.Code != schema.Granted {
 		t.Fatalf("the lock of the stopped process: got %+v, %v; want granted", res, err)
 	}
 }
@@ -124,7 +125,7 @@ func TestNodeNoticesDeathsThatItMissed(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	cmd, p := sleeper(t)
-	if _, res, err := f.nodes[0].Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{"a"}, Process: p, Autounlock: true}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+	if _, res, err := f.nodes[0].Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{"a"}, Process: p, Autounlock: true}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 		t.Fatalf("got %+v, %v; want granted", res, err)
 	}
 	if err := f.nodes[0].Close(ctx); err != nil {
@@ -135,11 +136,11 @@ func TestNodeNoticesDeathsThatItMissed(t *testing.T) {
 	}
 	n := f.start(0)
 	w := &simWaiter{owner: "bob", node: n, told: make(chan struct{})}
-	_, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}, w.notify)
+	_, res, err := n.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}, w.notify)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if res.Code == fsm.Queued {
+	if res.Code == schema.Queued {
 		w.fence(ctx, t)
 	}
 }
@@ -258,12 +259,12 @@ func TestSimulatedDeathsFreeLocks(t *testing.T) {
 			defer cancel()
 			leader := s.leader()
 			host := s.peers[i%3].ID
-			p := fsm.Process{Host: host, PID: int32(i + 1), Start: uint64(i + 1)}
+			p := schema.Process{Host: host, PID: int32(i + 1), Start: uint64(i + 1)}
 			lock := []string{fmt.Sprintf("l%d", i%7)}
 			// The request goes through a node on another host than the process.
 			via := s.nodes[s.peers[(i+1)%3].ID]
-			_, res, err := via.Acquire(ctx, fsm.Acquire{Owner: fmt.Sprint("o", i), Locks: lock, Block: true, Process: p, Autounlock: true}, func(fsm.Event) {})
-			if err != nil || res.Code != fsm.Granted {
+			_, res, err := via.Acquire(ctx, schema.Acquire{Owner: fmt.Sprint("o", i), Locks: lock, Block: true, Process: p, Autounlock: true}, func(schema.Event) {})
+			if err != nil || res.Code != schema.Granted {
 				t.Fatalf("round %d: got %+v, %v; want granted", i, res, err)
 			}
 			if i%4 == 0 {
@@ -271,13 +272,13 @@ func TestSimulatedDeathsFreeLocks(t *testing.T) {
 			}
 			w := &simWaiter{owner: fmt.Sprint("w", i), node: s.nodes[s.peers[(i+2)%3].ID], told: make(chan struct{})}
 			var killed atomic.Bool
-			granted := make(chan fsm.Fence, 1)
+			granted := make(chan schema.Fence, 1)
 			go func() {
-				_, res, err := w.node.Acquire(ctx, fsm.Acquire{Owner: w.owner, Locks: lock, Block: true}, w.notify)
+				_, res, err := w.node.Acquire(ctx, schema.Acquire{Owner: w.owner, Locks: lock, Block: true}, w.notify)
 				fence := res.Fence
-				if err == nil && res.Code == fsm.Queued {
+				if err == nil && res.Code == schema.Queued {
 					fence = w.fence(ctx, t)
-				} else if err != nil || res.Code != fsm.Granted {
+				} else if err != nil || res.Code != schema.Granted {
 					t.Errorf("round %d: got %+v, %v; want granted", i, res, err)
 				}
 				if !killed.Load() {
@@ -295,7 +296,7 @@ func TestSimulatedDeathsFreeLocks(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			s.net.Heal()
 			fence := <-granted
-			if _, err := w.node.Submit(ctx, fsm.Release{Fence: fence}); err != nil {
+			if _, err := w.node.Submit(ctx, schema.Release{Fence: fence}); err != nil {
 				t.Fatalf("round %d: release: %v", i, err)
 			}
 		}
@@ -315,7 +316,7 @@ func TestSimulatedDeathsFreeLocks(t *testing.T) {
 // clients send no start time. Each hold must end with its own process.
 func TestReusedPIDIsANewProcess(t *testing.T) {
 	const host, pid = "h.example", 77
-	old := fsm.Process{Host: host, PID: pid} // as old clients send it, without a start time
+	old := schema.Process{Host: host, PID: pid} // as old clients send it, without a start time
 	for _, c := range []struct {
 		name string
 		run  func(u pidReuseTest)
@@ -354,7 +355,7 @@ func TestReusedPIDIsANewProcess(t *testing.T) {
 		}},
 		{"the first process waits", func(u pidReuseTest) {
 			u.setPID(pid, 1, true)
-			u.hold("a", "other", fsm.Process{})
+			u.hold("a", "other", schema.Process{})
 			u.queue("a", "first", old)
 			u.setPID(pid, 2, true)
 			u.hold("b", "second", old)
@@ -423,30 +424,30 @@ type pidReuseTest struct {
 	n *Node
 }
 
-func (u pidReuseTest) hold(lock, owner string, p fsm.Process) fsm.Fence {
+func (u pidReuseTest) hold(lock, owner string, p schema.Process) schema.Fence {
 	u.Helper()
-	res := u.n.mustAcquire(u.T, fsm.Acquire{Owner: owner, Locks: []string{lock}, Process: p, Autounlock: p.PID != 0}, func(fsm.Event) {})
-	if res.Code != fsm.Granted {
+	res := u.n.mustAcquire(u.T, schema.Acquire{Owner: owner, Locks: []string{lock}, Process: p, Autounlock: p.PID != 0}, func(schema.Event) {})
+	if res.Code != schema.Granted {
 		u.Fatalf("%s for %s: got %+v, want granted", lock, owner, res)
 	}
 	return res.Fence
 }
 
-func (u pidReuseTest) queue(lock, owner string, p fsm.Process) {
+func (u pidReuseTest) queue(lock, owner string, p schema.Process) {
 	u.Helper()
-	res := u.n.mustAcquire(u.T, fsm.Acquire{Owner: owner, Locks: []string{lock}, Block: true, Process: p, Autounlock: true}, func(fsm.Event) {})
-	if res.Code != fsm.Queued {
+	res := u.n.mustAcquire(u.T, schema.Acquire{Owner: owner, Locks: []string{lock}, Block: true, Process: p, Autounlock: true}, func(schema.Event) {})
+	if res.Code != schema.Queued {
 		u.Fatalf("%s for %s: got %+v, want queued", lock, owner, res)
 	}
 }
 
 func (u pidReuseTest) release(lock string) {
 	u.Helper()
-	_, err := u.n.Submit(u.Context(), fsm.Break{Locks: []string{lock}, By: "test"})
+	_, err := u.n.Submit(u.Context(), schema.Break{Locks: []string{lock}, By: "test"})
 	must(u.T, err)
 }
 
-func (u pidReuseTest) anchor(p fsm.Process, f fsm.Fence) (lift func()) {
+func (u pidReuseTest) anchor(p schema.Process, f schema.Fence) (lift func()) {
 	u.Helper()
 	lift, err := u.n.Anchor(p, f, func() {})
 	must(u.T, err)
@@ -465,7 +466,7 @@ func (u pidReuseTest) wantOwner(lock, owner string) {
 	}
 }
 
-func (n *Node) lastFence() (f fsm.Fence) {
+func (n *Node) lastFence() (f schema.Fence) {
 	n.server.replica.View(func(m *fsm.Machine) { f = m.Counts().Fence })
 	return f
 }
@@ -495,14 +496,14 @@ func TestDeathHintIgnoresContainers(t *testing.T) {
 	must(t, cmd.Process.Kill())
 	_ = cmd.Wait()
 	p.Host = n.self.host
-	contained := fsm.Process{Host: n.self.host, PID: p.PID, Boot: startInNamespace(t, p.PID)}
+	contained := schema.Process{Host: n.self.host, PID: p.PID, Boot: startInNamespace(t, p.PID)}
 	otherName := p // the dead process, under another name of this host; the node watches no processes under that name
 	otherName.Host, otherName.Start, otherName.Boot = n.self.host+".example", 0, ""
-	for lock, q := range map[string]fsm.Process{"a": contained, "b": otherName} {
-		if res := n.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Process: q, Autounlock: true}, func(fsm.Event) {}); res.Code != fsm.Granted {
+	for lock, q := range map[string]schema.Process{"a": contained, "b": otherName} {
+		if res := n.mustAcquire(t, schema.Acquire{Owner: lock, Locks: []string{lock}, Process: q, Autounlock: true}, func(schema.Event) {}); res.Code != schema.Granted {
 			t.Fatalf("got %+v, want granted", res)
 		}
-		must(t, n.Dead(t.Context(), fsm.Process{Host: q.Host, PID: q.PID}))
+		must(t, n.Dead(t.Context(), schema.Process{Host: q.Host, PID: q.PID}))
 	}
 	if h := (tableOf{t, n}).Holder("a"); h != "a" {
 		t.Errorf("the container's lock is held by %q, want the owner a", h)
@@ -516,10 +517,10 @@ func TestDeathHintIgnoresContainers(t *testing.T) {
 func TestDeathHintSparesNamesakes(t *testing.T) {
 	n := newFarm(t, 1).nodes[0]
 	for _, lock := range []string{"77", "78"} {
-		p := fsm.Process{Host: "pod", PID: 7, Boot: "far/" + lock}
-		n.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Process: p, Autounlock: true}, func(fsm.Event) {})
+		p := schema.Process{Host: "pod", PID: 7, Boot: "far/" + lock}
+		n.mustAcquire(t, schema.Acquire{Owner: lock, Locks: []string{lock}, Process: p, Autounlock: true}, func(schema.Event) {})
 	}
-	err := n.Dead(t.Context(), fsm.Process{Host: "pod", PID: 7})
+	err := n.Dead(t.Context(), schema.Process{Host: "pod", PID: 7})
 	if table := (tableOf{t, n}); err == nil || table.Holder("77") == "" || table.Holder("78") == "" {
 		t.Errorf("the report has ended a hold, or was accepted: %v", err)
 	}

@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // An agent misses events if its connection breaks, or if the leader dies before it has sent them. Marks
@@ -73,7 +73,7 @@ type cursor struct {
 
 // advance takes a mark from a server of a cluster, and reports which events were missed. own is the
 // agent's incarnation.
-func (c *cursor) advance(cluster string, m peerwire.Mark, own fsm.Incarnation) (owned, claims bool) {
+func (c *cursor) advance(cluster string, m peerwire.Mark, own schema.Incarnation) (owned, claims bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// The indexes of a restored cluster say nothing about those of the lost one.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -108,8 +108,8 @@ func TestLocksSurviveARestart(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	n := f.nodes[0]
-	_, held, err := n.Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, func(fsm.Event) {})
-	if err != nil || held.Code != fsm.Granted {
+	_, held, err := n.Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{"a"}}, func(schema.Event) {})
+	if err != nil || held.Code != schema.Granted {
 		t.Fatalf("got %+v, %v; want granted", held, err)
 	}
 	if err := n.Close(ctx); err != nil {
@@ -117,10 +117,10 @@ func TestLocksSurviveARestart(t *testing.T) {
 	}
 	n = f.start(0)
 	res, err := n.Status(ctx, "amy", []string{"a"})
-	if err != nil || res.Code != fsm.Granted || res.Fence != held.Fence {
+	if err != nil || res.Code != schema.Granted || res.Fence != held.Fence {
 		t.Fatalf("after the restart: got %+v, %v; want fence %d", res, err, held.Fence)
 	}
-	if _, res, err = n.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"a"}}, func(fsm.Event) {}); err != nil || res.Code != fsm.Busy || res.Owner != "amy" {
+	if _, res, err = n.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: []string{"a"}}, func(schema.Event) {}); err != nil || res.Code != schema.Busy || res.Owner != "amy" {
 		t.Fatalf("bob: got %+v, %v; want busy, held by amy", res, err)
 	}
 }
@@ -131,8 +131,8 @@ func TestThreeNodesBootstrapOneCluster(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for _, n := range f.nodes {
-		_, res, err := n.Acquire(ctx, fsm.Acquire{Owner: n.Name(), Locks: []string{"lock-" + n.Name()}}, func(fsm.Event) {})
-		if err != nil || res.Code != fsm.Granted {
+		_, res, err := n.Acquire(ctx, schema.Acquire{Owner: n.Name(), Locks: []string{"lock-" + n.Name()}}, func(schema.Event) {})
+		if err != nil || res.Code != schema.Granted {
 			t.Fatalf("%s: got %+v, %v; want granted", n.Name(), res, err)
 		}
 	}
@@ -294,25 +294,25 @@ func TestInvalidCommandNeverReachesTheLog(t *testing.T) {
 	f := newFarm(t, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	long := strings.Repeat("x", fsm.MaxName+1)
-	many := make([]string, fsm.MaxLocks+1)
+	long := strings.Repeat("x", schema.MaxName+1)
+	many := make([]string, schema.MaxLocks+1)
 	for i := range many {
 		many[i] = fmt.Sprint("l", i)
 	}
-	for _, c := range []fsm.Command{
-		fsm.Release{Owner: "amy", Locks: []string{long}},
-		fsm.Release{Owner: "amy", Locks: many},
-		fsm.Break{Locks: []string{"a b"}, By: "amy"},
-		fsm.Acquire{Owner: "amy"},
-		fsm.Acquire{Owner: "amy", Locks: []string{"a", "a"}},
-		fsm.Acquire{Owner: strings.Repeat("y", 100_000), Locks: []string{"a"}},
+	for _, c := range []schema.Command{
+		schema.Release{Owner: "amy", Locks: []string{long}},
+		schema.Release{Owner: "amy", Locks: many},
+		schema.Break{Locks: []string{"a b"}, By: "amy"},
+		schema.Acquire{Owner: "amy"},
+		schema.Acquire{Owner: "amy", Locks: []string{"a", "a"}},
+		schema.Acquire{Owner: strings.Repeat("y", 100_000), Locks: []string{"a"}},
 	} {
 		res, err := f.nodes[0].Submit(ctx, c)
-		if err != nil || res.Code != fsm.Refused || res.Reason == "" {
+		if err != nil || res.Code != schema.Refused || res.Reason == "" {
 			t.Errorf("%.80v: got %+v, %v; want refused with a reason", c, res, err)
 		}
 	}
-	if _, res, err := f.nodes[0].Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+	if _, res, err := f.nodes[0].Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{"a"}}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 		t.Fatalf("afterwards: got %+v, %v; want granted", res, err)
 	}
 	if err := f.nodes[0].Err(); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -43,7 +44,7 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 	switch res, err := n.submitOrder(ctx, c); {
 	case err != nil:
 		return 0, err
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		return 0, Refusal(res.Reason)
 	case res.Order == 0:
 		return 0, fmt.Errorf("internal error: the lock table answered %v, and no order id", res.Code)
@@ -54,9 +55,9 @@ func (n *Node) OpenOrder(ctx context.Context, req api.OrderRequest, by string) (
 
 // submitOrder submits c, which opens an order. If submitOrder returns an error and the order opens all
 // the same, a goroutine ends the order.
-func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+func (n *Node) submitOrder(ctx context.Context, c schema.Command) (schema.Result, error) {
 	type outcome struct {
-		res fsm.Result
+		res schema.Result
 		err error
 	}
 	answered := make(chan outcome) // unbuffered, so that the sender knows whether the caller got the outcome
@@ -88,16 +89,18 @@ func (n *Node) submitOrder(ctx context.Context, c fsm.Command) (fsm.Result, erro
 	case o := <-answered:
 		return o.res, o.err
 	case <-ctx.Done():
-		return fsm.Result{}, context.Cause(ctx)
+		return schema.Result{}, context.Cause(ctx)
 	case <-n.life.ctx.Done():
-		return fsm.Result{}, clientport.ErrClosed
+		return schema.Result{}, clientport.ErrClosed
 	}
 }
 
 // AbandonOrder ends an order because its requester has gone. It returns at once. The node
 // retries until the cluster has answered, or until the node stops.
 func (n *Node) AbandonOrder(id uint64) {
-	n.life.run(func() { n.submitUntilAnswered(fsm.OrderEnd{Order: fsm.OrderID(id), Reason: fsm.OrderRequester}) })
+	n.life.run(func() {
+		n.submitUntilAnswered(schema.OrderEnd{Order: schema.OrderID(id), Reason: schema.OrderRequester})
+	})
 }
 
 // FollowOrder waits until an order is in a later state than the given one, and returns the
@@ -129,12 +132,12 @@ func (srv *server) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, er
 	defer t.Stop()
 	for {
 		heard := srv.orders.Heard()
-		var o *fsm.Order
-		var away map[fsm.Incarnation]bool
-		var now fsm.Millis
+		var o *schema.Order
+		var away map[schema.Incarnation]bool
+		var now schema.Millis
 		forgotten := false
 		srv.replica.View(func(m *fsm.Machine) {
-			o, away, now = m.Order(fsm.OrderID(q.ID)), view.NodesAway(m), m.Now()
+			o, away, now = m.Order(schema.OrderID(q.ID)), view.NodesAway(m), m.Now()
 			forgotten = o == nil && uint64(m.Counts().Order) >= q.ID
 		})
 		switch {
@@ -164,8 +167,8 @@ func (n *Node) Orders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
 
 func (srv *server) listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
 	list := []api.OrderInfo{}
-	var open, closed []*fsm.Order
-	var away map[fsm.Incarnation]bool
+	var open, closed []*schema.Order
+	var away map[schema.Incarnation]bool
 	index, err := srv.catchUp(ctx)
 	if err != nil {
 		return nil, err
@@ -177,7 +180,7 @@ func (srv *server) listOrders(ctx context.Context, all bool) ([]api.OrderInfo, e
 	if all {
 		open = append(open, closed...)
 	}
-	slices.SortFunc(open, func(a, b *fsm.Order) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(open, func(a, b *schema.Order) int { return cmp.Compare(a.ID, b.ID) })
 	for _, o := range open {
 		list = append(list, view.Order(o, away, index.now))
 	}
@@ -202,20 +205,20 @@ func (n *Node) Thaw(ctx context.Context, req api.ThawRequest, by string) ([]api.
 		return nil, orders.NotFound(req, all)
 	}
 	for i, o := range list {
-		res, err := n.Submit(ctx, fsm.OrderEnd{Order: fsm.OrderID(o.ID), By: by, Reason: fsm.OrderThawed})
+		res, err := n.Submit(ctx, schema.OrderEnd{Order: schema.OrderID(o.ID), By: by, Reason: schema.OrderThawed})
 		about := []any{"order", o.ID, "action", o.Action, "asked for by", o.By, "by", by}
 		switch {
 		case err != nil:
 			n.log.Warn("it is not known whether an order ends", append(about, "error", err)...)
 			return nil, fmt.Errorf("it is not known whether order %d ends: %w (try again)%s", o.ID, err, endedBefore(list[:i]))
-		case res.Code == fsm.Refused:
+		case res.Code == schema.Refused:
 			n.log.Warn("cannot end an order", append(about, "reason", res.Reason)...)
 			return nil, Refusal(res.Reason + endedBefore(list[:i]))
 		}
 		n.log.Info("ending an order", about...)
 	}
 	for i, o := range list {
-		for o.State != fsm.OrderClosed.String() {
+		for o.State != schema.OrderClosed.String() {
 			now, err := n.FollowOrder(ctx, o.ID, o.State)
 			if err != nil {
 				break // not closed in time; return the last known state

@@ -7,6 +7,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // askOrders asks the leader, which may be this node, for the states of the orders in list.
@@ -48,9 +49,9 @@ func (lead *leaderTerm) orderStates(ctx context.Context, list []orders.Word) err
 	lead.askers.Asked(list)
 	lead.replica.View(func(m *fsm.Machine) {
 		for i, w := range list {
-			list[i].State = fsm.OrderClosed
+			list[i].State = schema.OrderClosed
 			if o := m.Order(w.Order); o != nil {
-				if p := o.Part(w.Node); p != nil && p.State < fsm.PartFailed {
+				if p := o.Part(w.Node); p != nil && p.State < schema.PartFailed {
 					list[i].State = o.State
 				}
 			}
@@ -62,7 +63,7 @@ func (lead *leaderTerm) orderStates(ctx context.Context, list []orders.Word) err
 // resendOrders sends each connected node the parts of orders that it still has to carry out.
 // Earlier messages may have been lost with a connection or a leader.
 func (lead *leaderTerm) resendOrders() {
-	var open []*fsm.Order
+	var open []*schema.Order
 	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	own := lead.server.pending.Incarnation()
 	for _, o := range open {
@@ -80,8 +81,8 @@ func (lead *leaderTerm) resendOrders() {
 }
 
 // pushOrder sends an order's event to each node that now has to act. The caller holds ps.mu.
-func (ps *peers) pushOrder(e fsm.Event) {
-	if e.Kind == fsm.EventOrderClosed {
+func (ps *peers) pushOrder(e schema.Event) {
+	if e.Kind == schema.EventOrderClosed {
 		return
 	}
 	_, waits := orders.Pending(e.Order.State)
@@ -93,17 +94,17 @@ func (ps *peers) pushOrder(e fsm.Event) {
 }
 
 // order sends one part of o to the node that must carry it out, if that node is connected.
-func (ps *peers) order(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart) {
+func (ps *peers) order(kind schema.EventKind, o *schema.Order, part *schema.OrderPart) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.sendOrder(kind, o, part)
 }
 
-func (ps *peers) sendOrder(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart) {
+func (ps *peers) sendOrder(kind schema.EventKind, o *schema.Order, part *schema.OrderPart) {
 	if p := ps.byIncarnation[part.Node]; p != nil {
 		onlyPart := *o
-		onlyPart.Parts = []*fsm.OrderPart{part}
-		p.out.Send(peerwire.FrameOrders, fsm.AppendEvent(nil, fsm.Event{Kind: kind, By: o.By, Order: &onlyPart}))
+		onlyPart.Parts = []*schema.OrderPart{part}
+		p.out.Send(peerwire.FrameOrders, schema.AppendEvent(nil, schema.Event{Kind: kind, By: o.By, Order: &onlyPart}))
 	}
 }
 
@@ -111,7 +112,7 @@ func (ps *peers) sendOrder(kind fsm.EventKind, o *fsm.Order, part *fsm.OrderPart
 // keep asking the leader for the order's state. It counts as silent if it has not asked for twice
 // Config.OrderGrace.
 func (lead *leaderTerm) endSilentOrders(ctx context.Context) {
-	var open []*fsm.Order
+	var open []*schema.Order
 	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	for _, c := range lead.askers.Silent(open, 2*lead.cfg.OrderGrace) {
 		lead.log.Warn("a node no longer asks for the state of its order: ending the order", "order", c.Order, "node", c.By)

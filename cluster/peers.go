@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // peers is the set of connections that other nodes have opened to this server. It tracks which
@@ -19,14 +19,14 @@ import (
 type peers struct {
 	mu            sync.Mutex
 	all           map[*peer]struct{}
-	byIncarnation map[fsm.Incarnation]*peer
-	byPlace       map[string][]*peer            // the peers that may watch a process, by its liveness.KeyOf
-	lastContact   map[fsm.Incarnation]time.Time // when this server last heard from each incarnation
-	latest        map[string]fsm.Incarnation    // the latest incarnation of each connected node, by node id
-	changed       chan struct{}                 // signalled when an incarnation connects or disconnects
-	departed      []departure                   // the oldest first
-	losses        int                           // how many connections have ended
-	silences      int                           // how often peer.silent has changed
+	byIncarnation map[schema.Incarnation]*peer
+	byPlace       map[string][]*peer               // the peers that may watch a process, by its liveness.KeyOf
+	lastContact   map[schema.Incarnation]time.Time // when this server last heard from each incarnation
+	latest        map[string]schema.Incarnation    // the latest incarnation of each connected node, by node id
+	changed       chan struct{}                    // signalled when an incarnation connects or disconnects
+	departed      []departure                      // the oldest first
+	losses        int                              // how many connections have ended
+	silences      int                              // how often peer.silent has changed
 	closed        bool
 
 	leads bool   // events and marks are sent: see setLeading
@@ -38,10 +38,10 @@ type peers struct {
 func newPeers() *peers {
 	return &peers{
 		all:           make(map[*peer]struct{}),
-		byIncarnation: make(map[fsm.Incarnation]*peer),
+		byIncarnation: make(map[schema.Incarnation]*peer),
 		byPlace:       make(map[string][]*peer),
-		lastContact:   make(map[fsm.Incarnation]time.Time),
-		latest:        make(map[string]fsm.Incarnation),
+		lastContact:   make(map[schema.Incarnation]time.Time),
+		latest:        make(map[string]schema.Incarnation),
 		changed:       make(chan struct{}, 1),
 	}
 }
@@ -82,7 +82,7 @@ func (ps *peers) remove(p *peer) {
 }
 
 // noteDisconnected records that inc is no longer connected through p. The caller holds ps.mu.
-func (ps *peers) noteDisconnected(p *peer, inc fsm.Incarnation) {
+func (ps *peers) noteDisconnected(p *peer, inc schema.Incarnation) {
 	if p != nil && ps.byIncarnation[inc] == p {
 		delete(ps.byIncarnation, inc)
 		if p.rests.Load() {
@@ -103,7 +103,7 @@ func (ps *peers) noteUnusable(p *peer) {
 func (ps *peers) signalChange() { signal(ps.changed) }
 
 // noteConnected records that inc is connected through p.
-func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
+func (ps *peers) noteConnected(p *peer, inc schema.Incarnation) {
 	if inc == 0 {
 		return
 	}
@@ -130,10 +130,10 @@ func (ps *peers) noteConnected(p *peer, inc fsm.Incarnation) {
 }
 
 // links describes the contact with each incarnation that has been connected.
-func (ps *peers) links() map[fsm.Incarnation]evidence.Link {
+func (ps *peers) links() map[schema.Incarnation]evidence.Link {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	links := make(map[fsm.Incarnation]evidence.Link, len(ps.lastContact)+1)
+	links := make(map[schema.Incarnation]evidence.Link, len(ps.lastContact)+1)
 	for inc, heard := range ps.lastContact {
 		links[inc] = evidence.Link{Connected: ps.byIncarnation[inc] != nil, Heard: heard}
 	}
@@ -152,7 +152,7 @@ func (ps *peers) changes() int {
 // request's process. A server that watches the process gets the event from its own log.
 //
 // index is that of the events' log entry. A server that does not lead only notes it: see marks.go.
-func (ps *peers) push(index uint64, events []fsm.Event) {
+func (ps *peers) push(index uint64, events []schema.Event) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.index = index
@@ -160,9 +160,9 @@ func (ps *peers) push(index uint64, events []fsm.Event) {
 		return
 	}
 	frames := make(map[*peer][]byte)
-	add := func(p *peer, e *fsm.Event) {
+	add := func(p *peer, e *schema.Event) {
 		if ps.leads {
-			frames[p] = fsm.AppendEvent(frames[p], *e)
+			frames[p] = schema.AppendEvent(frames[p], *e)
 		} else {
 			p.marks.last = index
 		}
@@ -199,21 +199,21 @@ func (ps *peers) push(index uint64, events []fsm.Event) {
 }
 
 // concernsWatchers reports whether the nodes that watch the event's process need the event.
-func concernsWatchers(e fsm.Event) bool {
-	return e.Autounlock && e.Kind != fsm.EventAway && e.Kind != fsm.EventBack && e.Kind != fsm.EventLate && e.Kind != fsm.EventRollCall && e.Kind != fsm.EventDeadlock
+func concernsWatchers(e schema.Event) bool {
+	return e.Autounlock && e.Kind != schema.EventAway && e.Kind != schema.EventBack && e.Kind != schema.EventLate && e.Kind != schema.EventRollCall && e.Kind != schema.EventDeadlock
 }
 
 // concernsClients reports whether the node of a client needs events of this kind.
-func concernsClients(k fsm.EventKind) bool {
+func concernsClients(k schema.EventKind) bool {
 	switch k {
-	case fsm.EventQueued, fsm.EventRenewed, fsm.EventAway, fsm.EventBack, fsm.EventLate:
+	case schema.EventQueued, schema.EventRenewed, schema.EventAway, schema.EventBack, schema.EventLate:
 		return false
 	}
 	return true
 }
 
 // isWatched reports whether a connected node watches a process.
-func (ps *peers) isWatched(q fsm.Process) bool {
+func (ps *peers) isWatched(q schema.Process) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return slices.ContainsFunc(ps.byPlace[liveness.KeyOf(q)], func(p *peer) bool { return p.hello.Place.Has(q) })

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // FuzzPeerFrames gives arbitrary frames to the two ends of a connection between nodes: a peer
@@ -28,15 +29,15 @@ func FuzzPeerFrames(f *testing.F) {
 		return append(append(binary.AppendUvarint(nil, 1), method), payload...)
 	}
 	f.Add(byte(peerwire.FramePing), binary.AppendUvarint(nil, 3))
-	f.Add(byte(peerwire.FramePropose), fsm.AppendProposal(nil, fsm.Proposal{Ask: fsm.Ask{Node: 1, Seq: 2}, Command: fsm.Acquire{Owner: "amy", Locks: []string{"a"}}}))
+	f.Add(byte(peerwire.FramePropose), schema.AppendProposal(nil, schema.Proposal{Ask: schema.Ask{Node: 1, Seq: 2}, Command: schema.Acquire{Owner: "amy", Locks: []string{"a"}}}))
 	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskClaimStates, `[{"Ask":{"Node":1,"Seq":2}}]`))
 	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskStatus, `{"owner":"amy","locks":["a"]}`))
 	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskTable, "\x01"))
 	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskDead, `{"Host":"h","PID":7}`))
 	f.Add(byte(peerwire.FrameAsk), ask(peerwire.AskOwned, `{"hosts":["h"]}`))
 	f.Add(byte(peerwire.FrameAsk), ask('?', ""))
-	f.Add(byte(peerwire.FrameResults), peerwire.AppendAnswer(nil, fsm.Ask{Node: 1, Seq: 2}, fsm.Result{Code: fsm.Granted, Fence: 4, Locks: []string{"a"}}))
-	f.Add(byte(peerwire.FrameEvents), fsm.AppendEvent(nil, fsm.Event{Kind: fsm.EventGranted, Ask: fsm.Ask{Node: 1, Seq: 2}, Fence: 4, Locks: []string{"a"}}))
+	f.Add(byte(peerwire.FrameResults), peerwire.AppendAnswer(nil, schema.Ask{Node: 1, Seq: 2}, schema.Result{Code: schema.Granted, Fence: 4, Locks: []string{"a"}}))
+	f.Add(byte(peerwire.FrameEvents), schema.AppendEvent(nil, schema.Event{Kind: schema.EventGranted, Ask: schema.Ask{Node: 1, Seq: 2}, Fence: 4, Locks: []string{"a"}}))
 	f.Add(byte(peerwire.FrameLeader), []byte(`{"id":"n1","addr":"n1:1","term":4}`))
 	f.Add(byte(peerwire.FrameQueryReply), []byte("\x01[7]"))
 	f.Add(byte(peerwire.FrameCommandQuery), []byte("\x01[{\"PID\":1}]"))
@@ -76,7 +77,7 @@ func FuzzPeerFrames(f *testing.F) {
 		n.life.wg.Wait()
 		_ = near.Close()
 		_ = far.Close()
-		var c fsm.Counts
+		var c schema.Counts
 		if n.server.replica.View(func(m *fsm.Machine) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
 			t.Errorf("the table has %+v, want it empty", c)
 		}
@@ -85,16 +86,16 @@ func FuzzPeerFrames(f *testing.F) {
 
 func TestAnswersAndEventsSurviveTheWire(t *testing.T) {
 	var b []byte
-	asks := []fsm.Ask{{Node: 1, Seq: 2}, {}, {Node: ^fsm.Incarnation(0), Seq: ^uint64(0)}}
+	asks := []schema.Ask{{Node: 1, Seq: 2}, {}, {Node: ^schema.Incarnation(0), Seq: ^uint64(0)}}
 	for i, a := range asks {
-		b = peerwire.AppendAnswer(b, a, fsm.Result{Code: fsm.Granted, Fence: fsm.Fence(i), Locks: []string{"a", "b"}})
+		b = peerwire.AppendAnswer(b, a, schema.Result{Code: schema.Granted, Fence: schema.Fence(i), Locks: []string{"a", "b"}})
 	}
-	var got []fsm.Ask
-	if err := peerwire.EachAnswer(b, func(a fsm.Ask, r fsm.Result) { got = append(got, a) }); err != nil || !slices.Equal(got, asks) {
+	var got []schema.Ask
+	if err := peerwire.EachAnswer(b, func(a schema.Ask, r schema.Result) { got = append(got, a) }); err != nil || !slices.Equal(got, asks) {
 		t.Errorf("got answers to %v, %v; want %v", got, err, asks)
 	}
 	for cut := 1; cut < len(b); cut++ {
-		if err := peerwire.EachAnswer(b[:cut], func(fsm.Ask, fsm.Result) {}); err != nil && !errors.Is(err, peerwire.ErrGarbage) {
+		if err := peerwire.EachAnswer(b[:cut], func(schema.Ask, schema.Result) {}); err != nil && !errors.Is(err, peerwire.ErrGarbage) {
 			t.Errorf("cut after %d bytes: got error %v, want %v", cut, err, peerwire.ErrGarbage)
 		}
 	}
@@ -107,9 +108,9 @@ func TestAnswersAndEventsSurviveTheWire(t *testing.T) {
 func TestLargestRequestListFitsAFrame(t *testing.T) {
 	list := make([]pending.ClaimState, claimBatch)
 	for i := range list {
-		list[i] = pending.ClaimState{Ask: fsm.Ask{Node: ^fsm.Incarnation(0), Seq: ^uint64(0)}, Owner: strings.Repeat("\x01", fsm.MaxOwner)}
-		for range fsm.MaxLocks {
-			list[i].Locks = append(list[i].Locks, strings.Repeat("<", fsm.MaxName)) // JSON needs six bytes for each <
+		list[i] = pending.ClaimState{Ask: schema.Ask{Node: ^schema.Incarnation(0), Seq: ^uint64(0)}, Owner: strings.Repeat("\x01", schema.MaxOwner)}
+		for range schema.MaxLocks {
+			list[i].Locks = append(list[i].Locks, strings.Repeat("<", schema.MaxName)) // JSON needs six bytes for each <
 		}
 	}
 	if size := len(mustJSON(list)); size > maxPeerRequest {

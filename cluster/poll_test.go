@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/polls"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -59,7 +59,7 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 	n := f.nodes[0]
 
 	var cmds []interface{ Kill() error }
-	var procs []fsm.Process
+	var procs []schema.Process
 	for range 3 {
 		cmd, p := sleeper(t)
 		// IPC::Locker sends no start time and no boot id with a process. lockersh sends both.
@@ -68,20 +68,20 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 		cmds, procs = append(cmds, cmd.Process), append(procs, p)
 	}
 	procs[1].Start, procs[1].Boot = 7, "4a1d9b60-0000-4000-8000-000000000000/"+ident.HostNamespace
-	lock := func(owner, name string, p fsm.Process) *simWaiter {
+	lock := func(owner, name string, p schema.Process) *simWaiter {
 		t.Helper()
 		w := &simWaiter{owner: owner, node: n, told: make(chan struct{})}
-		res := n.mustAcquire(t, fsm.Acquire{Owner: owner, Locks: []string{name}, Block: true, Process: p, Autounlock: p.PID != 0}, w.notify)
-		if res.Code != fsm.Granted && res.Code != fsm.Queued {
+		res := n.mustAcquire(t, schema.Acquire{Owner: owner, Locks: []string{name}, Block: true, Process: p, Autounlock: p.PID != 0}, w.notify)
+		if res.Code != schema.Granted && res.Code != schema.Queued {
 			t.Fatalf("got %+v, want granted or queued", res)
 		}
 		return w
 	}
 	lock("dies", "a", procs[0])
-	lock("holds", "b", fsm.Process{})
+	lock("holds", "b", schema.Process{})
 	lock("dies in the queue", "b", procs[1])
 	lock("lives", "c", procs[2])
-	next := lock("next", "a", fsm.Process{})
+	next := lock("next", "a", schema.Process{})
 	asked := func() uint64 { return server.Stats().Asked }
 	must(t, waitUntil("questions about living processes", func() bool { return asked() >= 3 }))
 	for _, l := range []string{"a", "c"} {
@@ -99,7 +99,7 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 	must(t, waitUntil("the record of a host whose pidstatd answers", func() bool {
 		table, _ := n.Table(ctx, false)
 		r := table.Hosts.Find(procs[2].Origin())
-		return r != nil && r.State == fsm.HostPolled
+		return r != nil && r.State == schema.HostPolled
 	}))
 	if h := (tableOf{t, n}).Holder("c"); h != "lives" {
 		t.Fatalf("lock c is held by %q, want the owner lives", h)
@@ -212,15 +212,15 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 		s.grow(3)
 		defer s.close()
 		leader := s.leader()
-		hold := func(i int, p fsm.Process) fsm.Fence {
+		hold := func(i int, p schema.Process) schema.Fence {
 			t.Helper()
-			res := leader.mustAcquire(t, fsm.Acquire{Owner: fmt.Sprint("o", i), Locks: []string{fmt.Sprint("l", i)}, Process: p, Autounlock: true}, func(fsm.Event) {})
-			if res.Code != fsm.Granted {
+			res := leader.mustAcquire(t, schema.Acquire{Owner: fmt.Sprint("o", i), Locks: []string{fmt.Sprint("l", i)}, Process: p, Autounlock: true}, func(schema.Event) {})
+			if res.Code != schema.Granted {
 				t.Fatalf("got %+v, want granted", res)
 			}
 			return res.Fence
 		}
-		far := func(i int) fsm.Process { return fsm.Process{Host: fmt.Sprint("h", i%200), PID: int32(i + 1)} }
+		far := func(i int) schema.Process { return schema.Process{Host: fmt.Sprint("h", i%200), PID: int32(i + 1)} }
 		for i := range 5 {
 			hold(i, far(i))
 		}
@@ -228,7 +228,7 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 		// third has the boot id of the leader's own host, and the fourth runs in a container. The
 		// host name h250 appears with two boot ids, so it is not certain which host is meant. The
 		// last host has no address.
-		for i, p := range []fsm.Process{
+		for i, p := range []schema.Process{
 			{Host: "n2", PID: 9001},
 			{Host: "n3.example", PID: 9002},
 			{Host: "h9", PID: 9003, Boot: leader.liveness.Place().Boot},
@@ -294,7 +294,7 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 				cut = n
 			}
 		}
-		hold(9500, fsm.Process{Host: cut.Name(), PID: 9500})
+		hold(9500, schema.Process{Host: cut.Name(), PID: 9500})
 		if p := leader.router.leading.Load().polls.Load(); p.Processes() != many+4 {
 			t.Errorf("got %d processes in the list, want %d", p.Processes(), many+4)
 		}
@@ -342,7 +342,7 @@ func TestSimulatedPollRateIsBounded(t *testing.T) {
 		table, err := leader.Table(t.Context(), false)
 		must(t, err)
 		for _, h := range table.Holds {
-			_, err := leader.Submit(t.Context(), fsm.Release{Fence: h.Fence})
+			_, err := leader.Submit(t.Context(), schema.Release{Fence: h.Fence})
 			must(t, err)
 		}
 		time.Sleep(time.Second)

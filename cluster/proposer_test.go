@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestBatchesAreBounded fills the leader's queue with commands of all sizes. The table must be
@@ -21,28 +21,28 @@ func TestBatchesAreBounded(t *testing.T) {
 		}
 		return list
 	}
-	fences := make([]fsm.Fence, fsm.MaxNamed)
-	tickets := make([]fsm.Ticket, fsm.MaxNamed)
-	incarnations := make([]fsm.Incarnation, fsm.MaxNamed)
+	fences := make([]schema.Fence, schema.MaxNamed)
+	tickets := make([]schema.Ticket, schema.MaxNamed)
+	incarnations := make([]schema.Incarnation, schema.MaxNamed)
 	for i := range fences {
-		fences[i], tickets[i], incarnations[i] = ^fsm.Fence(0), ^fsm.Ticket(0), ^fsm.Incarnation(0)
+		fences[i], tickets[i], incarnations[i] = ^schema.Fence(0), ^schema.Ticket(0), ^schema.Incarnation(0)
 	}
-	mixes := map[string][]fsm.Command{
-		"small":   {fsm.Tick{}},
-		"usual":   {fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, fsm.Release{Owner: "amy", Locks: []string{"a"}}},
-		"largest": {fsm.Acquire{Owner: strings.Repeat("o", fsm.MaxOwner), Locks: names(fsm.MaxLocks, fsm.MaxName), Process: fsm.Process{Host: strings.Repeat("h", fsm.MaxHost), PID: 1, Boot: strings.Repeat("b", fsm.MaxHost)}}},
-		"deaths":  {fsm.ProcessGone{Process: fsm.Process{Host: strings.Repeat("h", fsm.MaxHost), PID: 1}, Fences: fences, Tickets: tickets}},
+	mixes := map[string][]schema.Command{
+		"small":   {schema.Tick{}},
+		"usual":   {schema.Acquire{Owner: "amy", Locks: []string{"a"}}, schema.Release{Owner: "amy", Locks: []string{"a"}}},
+		"largest": {schema.Acquire{Owner: strings.Repeat("o", schema.MaxOwner), Locks: names(schema.MaxLocks, schema.MaxName), Process: schema.Process{Host: strings.Repeat("h", schema.MaxHost), PID: 1, Boot: strings.Repeat("b", schema.MaxHost)}}},
+		"deaths":  {schema.ProcessGone{Process: schema.Process{Host: strings.Repeat("h", schema.MaxHost), PID: 1}, Fences: fences, Tickets: tickets}},
 		"suspensions": {
-			fsm.Suspend{Fence: 1, By: strings.Repeat("o", fsm.MaxOwner), Context: strings.Repeat("c", fsm.MaxContext), ContextID: strings.Repeat("i", 32)},
-			fsm.Resume{Fence: 1, By: "amy", Owner: strings.Repeat("o", fsm.MaxOwner)},
+			schema.Suspend{Fence: 1, By: strings.Repeat("o", schema.MaxOwner), Context: strings.Repeat("c", schema.MaxContext), ContextID: strings.Repeat("i", 32)},
+			schema.Resume{Fence: 1, By: "amy", Owner: strings.Repeat("o", schema.MaxOwner)},
 		},
-		"connections": {fsm.NodesAway{Nodes: incarnations}, fsm.NodesBack{Nodes: incarnations}},
+		"connections": {schema.NodesAway{Nodes: incarnations}, schema.NodesBack{Nodes: incarnations}},
 		"mixed": {
-			fsm.Tick{},
-			fsm.Release{Owner: "amy", Locks: names(fsm.MaxLocks, fsm.MaxName)},
-			fsm.Withdraw{Ask: fsm.Ask{Node: 1, Seq: 3}},
-			fsm.Break{By: strings.Repeat("o", fsm.MaxOwner), Locks: names(9, 999)},
-			fsm.NodeJoin{Name: "n", Nonce: [16]byte{1}},
+			schema.Tick{},
+			schema.Release{Owner: "amy", Locks: names(schema.MaxLocks, schema.MaxName)},
+			schema.Withdraw{Ask: schema.Ask{Node: 1, Seq: 3}},
+			schema.Break{By: strings.Repeat("o", schema.MaxOwner), Locks: names(9, 999)},
+			schema.NodeJoin{Name: "n", Nonce: [16]byte{1}},
 		},
 	}
 	for name, mix := range mixes {
@@ -52,11 +52,11 @@ func TestBatchesAreBounded(t *testing.T) {
 			if name != "small" && name != "usual" {
 				all = 300
 			}
-			numbered := func(seq uint64) fsm.Proposal {
-				return fsm.Proposal{Ask: fsm.Ask{Node: ^fsm.Incarnation(0), Seq: seq}, Floor: ^uint64(0), Command: mix[int(seq-1)%len(mix)]}
+			numbered := func(seq uint64) schema.Proposal {
+				return schema.Proposal{Ask: schema.Ask{Node: ^schema.Incarnation(0), Seq: seq}, Floor: ^uint64(0), Command: mix[int(seq-1)%len(mix)]}
 			}
 			for i := range all {
-				lead.enqueue(numbered(uint64(i+1)), func(fsm.Result, error) {})
+				lead.enqueue(numbered(uint64(i+1)), func(schema.Result, error) {})
 			}
 			next := uint64(1)
 			for {
@@ -69,7 +69,7 @@ func TestBatchesAreBounded(t *testing.T) {
 					size += len(p.encoded)
 				}
 				b := lead.entry(batch)
-				e, err := fsm.DecodeEntry(b)
+				e, err := schema.DecodeEntry(b)
 				if err != nil || len(e.Proposals) != len(batch) {
 					t.Fatalf("decode a batch of %d commands and %d bytes: got %d commands, %v", len(batch), len(b), len(e.Proposals), err)
 				}
@@ -82,7 +82,7 @@ func TestBatchesAreBounded(t *testing.T) {
 				if len(batch) > 1 && len(b) > maxEntry {
 					t.Errorf("a batch of %d commands has %d bytes, want at most %d", len(batch), len(b), maxEntry)
 				}
-				if next <= uint64(all) && len(batch) < maxBatch && size+len(fsm.AppendProposal(nil, numbered(next))) <= maxEntry-entryHead {
+				if next <= uint64(all) && len(batch) < maxBatch && size+len(schema.AppendProposal(nil, numbered(next))) <= maxEntry-entryHead {
 					t.Errorf("a batch ends after %d commands and %d bytes, although the next command fits", len(batch), size)
 				}
 			}
@@ -98,10 +98,10 @@ func TestBatchesAreBounded(t *testing.T) {
 func TestEndedTermRejectsItsCommands(t *testing.T) {
 	lead := newProposer(nil, 1, 0)
 	answers := make(chan error, 2)
-	done := func(_ fsm.Result, err error) { answers <- err }
-	lead.enqueue(fsm.Proposal{Command: fsm.Tick{}}, done)
+	done := func(_ schema.Result, err error) { answers <- err }
+	lead.enqueue(schema.Proposal{Command: schema.Tick{}}, done)
 	lead.close()
-	lead.enqueue(fsm.Proposal{Command: fsm.Tick{}}, done)
+	lead.enqueue(schema.Proposal{Command: schema.Tick{}}, done)
 	for range 2 {
 		if err := <-answers; !errors.Is(err, errNotLeading) {
 			t.Errorf("got %v, want %v", err, errNotLeading)
@@ -112,19 +112,19 @@ func TestEndedTermRejectsItsCommands(t *testing.T) {
 // A release that passed the mark could give its lock to a waiter of the disconnected node.
 func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
 	lead := newProposer(nil, 1, 0)
-	hangUp := fsm.HangUp{Ask: fsm.Ask{Node: 1, Seq: 1}, Grace: 1000} // the renewal must still undo it
+	hangUp := schema.HangUp{Ask: schema.Ask{Node: 1, Seq: 1}, Grace: 1000} // the renewal must still undo it
 
 	for range 2 { // the second round shows that the mark is forgotten
 		var order []int
 		for range maxBatch {
-			lead.enqueue(fsm.Proposal{Command: fsm.Tick{}}, func(fsm.Result, error) {})
+			lead.enqueue(schema.Proposal{Command: schema.Tick{}}, func(schema.Result, error) {})
 		}
-		for i, c := range []fsm.Command{fsm.Tick{}, fsm.Release{Fence: 1}, fsm.NodesAway{Nodes: []fsm.Incarnation{1}}, fsm.Release{Fence: 2}, hangUp, fsm.Renew{Owner: "amy", Fence: 3}} {
-			lead.enqueue(fsm.Proposal{Command: c}, func(fsm.Result, error) { order = append(order, i) })
+		for i, c := range []schema.Command{schema.Tick{}, schema.Release{Fence: 1}, schema.NodesAway{Nodes: []schema.Incarnation{1}}, schema.Release{Fence: 2}, hangUp, schema.Renew{Owner: "amy", Fence: 3}} {
+			lead.enqueue(schema.Proposal{Command: c}, func(schema.Result, error) { order = append(order, i) })
 		}
 		for lead.queue.Len() > 0 {
 			for _, p := range lead.take(nil) {
-				p.done(fsm.Result{}, nil)
+				p.done(schema.Result{}, nil)
 			}
 		}
 		if want := []int{1, 4, 5, 0, 2, 3}; !slices.Equal(order, want) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -17,10 +17,10 @@ func TestServerLearnsCommandsAndStatusOfAnotherNode(t *testing.T) {
 		defer s.close()
 		asks, other := s.leader(), s.follower()
 		time.Sleep(10 * time.Second) // until every node is connected to every other
-		own := fsm.Process{PID: int32(os.Getpid()), Boot: pidprobe.Here()}
+		own := schema.Process{PID: int32(os.Getpid()), Boot: pidprobe.Here()}
 		earlier, elsewhere := own, own
 		earlier.Start, elsewhere.Boot = 1, "another boot"
-		list := []fsm.Process{own, earlier, elsewhere}
+		list := []schema.Process{own, earlier, elsewhere}
 		// All simulated nodes share a host, so Commands asks no other node. Send the query directly.
 		remote, err := decoded[[]string](asks.server.peers.byID(other.self.id).query(t.Context(), peerwire.FrameCommandQuery, list, time.Second))
 		must(t, err)

@@ -19,7 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -174,9 +174,9 @@ func (srv *server) bootstrapAlone(conf *raft.Config, stores *raftstore.Stores, l
 
 // entryApplied passes on the events of an entry that was just applied. It runs on Raft's
 // goroutine, before the commands of the entry are answered.
-func (srv *server) entryApplied(o fsm.Outcome) {
+func (srv *server) entryApplied(o schema.Outcome) {
 	lead := srv.router.leading.Load()
-	if lead != nil && slices.ContainsFunc(o.Events, func(e fsm.Event) bool { return e.Kind == fsm.EventOrderOpened }) {
+	if lead != nil && slices.ContainsFunc(o.Events, func(e schema.Event) bool { return e.Kind == schema.EventOrderOpened }) {
 		// Each node must receive earlier orders before the new one. Resend the earlier ones,
 		// since the first messages may have been lost with a connection.
 		lead.resendOrders()

@@ -13,19 +13,20 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Status reports whether owner holds one of the locks. If not, the result names the owner of the first
 // busy lock. See [fsm.Machine.Status]. The result Granted also has the Ending of the hold. The read is linearizable.
-func (n *Node) Status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
+func (n *Node) Status(ctx context.Context, owner string, locks []string) (schema.Result, error) {
 	return n.role.status(ctx, owner, locks)
 }
 
-func (srv *server) status(ctx context.Context, owner string, locks []string) (fsm.Result, error) {
-	var res fsm.Result
+func (srv *server) status(ctx context.Context, owner string, locks []string) (schema.Result, error) {
+	var res schema.Result
 	err := srv.view(ctx, func(m *fsm.Machine) {
 		res = m.Status(owner, locks)
-		if res.Code == fsm.Granted {
+		if res.Code == schema.Granted {
 			res.Ending = m.Hold(res.Fence).Ending
 		}
 	})
@@ -34,17 +35,17 @@ func (srv *server) status(ctx context.Context, owner string, locks []string) (fs
 
 // Table returns all holds and waiters. Normally the read is linearizable. With stale, a server
 // returns its own copy of the table, which may be older. For less than all, use [Node.Inquire].
-func (n *Node) Table(ctx context.Context, stale bool) (fsm.Table, error) {
+func (n *Node) Table(ctx context.Context, stale bool) (schema.Table, error) {
 	now, snap, err := n.role.capture(ctx, stale)
 	if err != nil {
-		return fsm.Table{}, err
+		return schema.Table{}, err
 	}
-	var t fsm.Table
+	var t schema.Table
 	err = n.bulk.listings.Do(ctx, func() { t = snap.Table(now) })
 	return t, err
 }
 
-func (srv *server) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapshot, error) {
+func (srv *server) capture(ctx context.Context, stale bool) (schema.Millis, *fsm.Snapshot, error) {
 	leaderTime, err := srv.timeOfRead(ctx, stale)
 	if err != nil {
 		return 0, nil, err
@@ -54,7 +55,7 @@ func (srv *server) capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Sn
 }
 
 // timeOfRead catches up, and returns the leader's time. For a stale read, it only returns 0.
-func (srv *server) timeOfRead(ctx context.Context, stale bool) (fsm.Millis, error) {
+func (srv *server) timeOfRead(ctx context.Context, stale bool) (schema.Millis, error) {
 	if stale {
 		return 0, nil
 	}
@@ -167,7 +168,7 @@ func readIndexOf(ctx context.Context, l *link) (readIndex, error) {
 		return readIndex{}, err
 	}
 	now, _, err := peerwire.Uvarint(b)
-	return readIndex{index: index, now: fsm.Millis(now)}, err
+	return readIndex{index: index, now: schema.Millis(now)}, err
 }
 
 // readIndex returns the index that a linearizable read has to wait for. All entries up
@@ -223,19 +224,19 @@ func (lead *leaderTerm) committed() (uint64, error) {
 // replicated time. That time is ahead of the table's if no entry was written lately.
 type readIndex struct {
 	index uint64
-	now   fsm.Millis
+	now   schema.Millis
 }
 
 // Ended returns why a hold has ended. The result is CauseNone if the hold has not ended, or if the
 // server has forgotten the cause. Each server remembers the causes only for the holds that ended
 // most recently. An agent asks the leader.
-func (n *Node) Ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
+func (n *Node) Ended(ctx context.Context, f schema.Fence) (schema.Cause, error) {
 	return n.role.ended(ctx, f)
 }
 
-func (srv *server) ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
+func (srv *server) ended(ctx context.Context, f schema.Fence) (schema.Cause, error) {
 	if _, err := srv.catchUp(ctx); err != nil {
-		return fsm.CauseNone, err
+		return schema.CauseNone, err
 	}
 	return srv.replica.Cause(f), nil
 }
@@ -244,4 +245,4 @@ func (srv *server) ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error) {
 // and a function that cancels the subscription. The parameter buffer is the channel's capacity. The
 // channel is closed when the subscription is cancelled, or the node stops. It is also closed if it
 // would miss an event: because it is full, or because a snapshot replaces the table.
-func (n *Node) Subscribe(buffer int) (<-chan fsm.Event, func()) { return n.events.Subscribe(buffer) }
+func (n *Node) Subscribe(buffer int) (<-chan schema.Event, func()) { return n.events.Subscribe(buffer) }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // stoppable is a node's dialer. While it is stopped, the node gets no data from the
@@ -88,7 +88,7 @@ func TestLeaderThatWasStoppedReadsTheLatest(t *testing.T) {
 		}
 		acquire := func(n *Node, owner string) {
 			t.Helper()
-			if res, err := n.Submit(ctx, fsm.Acquire{Owner: owner, Locks: []string{"x"}}); err != nil || res.Code != fsm.Granted {
+			if res, err := n.Submit(ctx, schema.Acquire{Owner: owner, Locks: []string{"x"}}); err != nil || res.Code != schema.Granted {
 				t.Fatalf("%s: got %+v, %v; want granted", owner, res, err)
 			}
 		}
@@ -102,12 +102,12 @@ func TestLeaderThatWasStoppedReadsTheLatest(t *testing.T) {
 		for s.nodes["n2"].router.leading.Load() == nil && s.nodes["n3"].router.leading.Load() == nil {
 			time.Sleep(time.Millisecond)
 		}
-		if res, err := next.Submit(ctx, fsm.Release{Owner: "amy", Locks: []string{"x"}}); err != nil || res.Code != fsm.Done {
+		if res, err := next.Submit(ctx, schema.Release{Owner: "amy", Locks: []string{"x"}}); err != nil || res.Code != schema.Done {
 			t.Fatalf("got %+v, %v; want done", res, err)
 		}
 		acquire(next, "bob")
 
-		read := make(chan fsm.Result, 1)
+		read := make(chan schema.Result, 1)
 		go func() {
 			res, err := old.Status(ctx, "amy", []string{"x"})
 			if err != nil {
@@ -119,7 +119,7 @@ func TestLeaderThatWasStoppedReadsTheLatest(t *testing.T) {
 		resume()
 		time.Sleep(time.Second)
 		s.net.Heal()
-		if res := <-read; res.Code == fsm.Granted || res.Owner != "bob" {
+		if res := <-read; res.Code == schema.Granted || res.Owner != "bob" {
 			t.Errorf("the old leader: got %+v, want the lock held by bob", res)
 		}
 		// Close the old leader first. With its long timeout it would go on leading for a while

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
@@ -29,9 +29,9 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	pid := int32(os.Getpid()) // a living process; the holds below name it with different boot ids
 	hold := func(lock, boot string, auto bool) {
 		t.Helper()
-		p := fsm.Process{Host: "h", PID: pid, Start: 1, Boot: boot}
-		res := n.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Block: true, Process: p, Autounlock: auto}, func(fsm.Event) {})
-		if res.Code != fsm.Granted {
+		p := schema.Process{Host: "h", PID: pid, Start: 1, Boot: boot}
+		res := n.mustAcquire(t, schema.Acquire{Owner: lock, Locks: []string{lock}, Block: true, Process: p, Autounlock: auto}, func(schema.Event) {})
+		if res.Code != schema.Granted {
 			t.Fatalf("%s: got %+v, want granted", lock, res)
 		}
 	}
@@ -60,7 +60,7 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	hold("unbound", "b1", false)
 	hold("other", "b9/"+ident.HostNamespace, true)
 	hold("old", "", true)
-	n.mustAcquire(t, fsm.Acquire{Owner: "waiter", Locks: []string{"other"}, Block: true, Process: fsm.Process{Host: "h", PID: pid, Boot: "b1"}, Autounlock: true}, func(fsm.Event) {})
+	n.mustAcquire(t, schema.Acquire{Owner: "waiter", Locks: []string{"other"}, Block: true, Process: schema.Process{Host: "h", PID: pid, Boot: "b1"}, Autounlock: true}, func(schema.Event) {})
 	all := []string{"container", "old", "other", "own", "unbound", "wait of waiter"}
 
 	// The program restarts, but the machine does not. Nothing ends. The new hold z1 shows that
@@ -68,7 +68,7 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	restart("m1", "b1")
 	hold("z1", "", false)
 	awaitHeld("restart of the program", append(slices.Clone(all), "z1")...)
-	_, err := n.Submit(t.Context(), fsm.Release{Owner: "z1", Locks: []string{"z1"}})
+	_, err := n.Submit(t.Context(), schema.Release{Owner: "z1", Locks: []string{"z1"}})
 	must(t, err)
 
 	restart("m1", "b2")
@@ -95,7 +95,7 @@ func TestRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	hold("of-b3", "b3", true) // ends at once, because b3 is over
 	awaitHeld("reboot of the other machine", "next", "unbound", "of-m1", "old", "other", "z2", "z3", "z4")
 
-	if _, err := n.Anchor(fsm.Process{Host: "h", PID: pid, Boot: "b3"}, 1, func() {}); err != errOtherHost {
+	if _, err := n.Anchor(schema.Process{Host: "h", PID: pid, Boot: "b3"}, 1, func() {}); err != errOtherHost {
 		t.Errorf("an anchor of an earlier boot: got %v, want %v", err, errOtherHost)
 	}
 }
@@ -127,9 +127,9 @@ func TestAgentRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 	hold := func(lock, boot string) func(*Node) {
 		return func(a *Node) {
 			t.Helper()
-			p := fsm.Process{Host: "h", PID: int32(os.Getpid()), Start: 1, Boot: boot}
-			res := a.mustAcquire(t, fsm.Acquire{Owner: lock, Locks: []string{lock}, Process: p, Autounlock: true}, func(fsm.Event) {})
-			if res.Code != fsm.Granted {
+			p := schema.Process{Host: "h", PID: int32(os.Getpid()), Start: 1, Boot: boot}
+			res := a.mustAcquire(t, schema.Acquire{Owner: lock, Locks: []string{lock}, Process: p, Autounlock: true}, func(schema.Event) {})
+			if res.Code != schema.Granted {
 				t.Fatalf("%s: got %+v, want granted", lock, res)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -123,8 +124,8 @@ func (srv *server) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold
 
 // ownedNow must not walk the table: after an outage, all agents ask at once.
 func (srv *server) ownedNow(p liveness.Place) []liveness.Hold {
-	var holds []*fsm.Hold
-	var waits []*fsm.Wait
+	var holds []*schema.Hold
+	var waits []*schema.Wait
 	srv.replica.View(func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(p.Covers())) })
 	return liveness.HeldBy(p, holds, waits)
 }

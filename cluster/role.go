@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -30,14 +31,14 @@ type role interface {
 	// reportOf is [Node.ReportOf] for another node's name.
 	reportOf(ctx context.Context, name string) (api.Status, error)
 	// anchoredAtAgents returns the fences that have an anchor at an agent of this host.
-	anchoredAtAgents(ctx context.Context, fences []fsm.Fence) ([]fsm.Fence, error)
+	anchoredAtAgents(ctx context.Context, fences []schema.Fence) ([]schema.Fence, error)
 
 	// linkUp is called when a link has connected.
 	linkUp(w peerwire.Welcome)
 	// heardLeader handles a server's message that names the leader.
 	heardLeader(p peerwire.Leader)
 	// heardEvents handles events from the leader, after the node's clients have got them.
-	heardEvents(events []fsm.Event)
+	heardEvents(events []schema.Event)
 	// toldRemoved handles a server's message that this node was removed from a cluster.
 	toldRemoved(cluster string)
 	// serverDied is called when a link finds that a server's process has ended.
@@ -51,8 +52,8 @@ type role interface {
 // tableReader reads the lock table. A server reads its replica, and an agent asks the leader. A method
 // without a comment implements the exported method of Node with a similar name.
 type tableReader interface {
-	status(ctx context.Context, owner string, locks []string) (fsm.Result, error)
-	ended(ctx context.Context, f fsm.Fence) (fsm.Cause, error)
+	status(ctx context.Context, owner string, locks []string) (schema.Result, error)
+	ended(ctx context.Context, f schema.Fence) (schema.Cause, error)
 	why(ctx context.Context, lock, asker string) (api.Why, error)
 	holdersOf(ctx context.Context, lock string) (api.Why, error)
 	obstacles(ctx context.Context, concerns []view.Concern) ([][]view.Obstacle, error)
@@ -61,7 +62,7 @@ type tableReader interface {
 	listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 
 	// capture returns the replicated time and a snapshot of the table.
-	capture(ctx context.Context, stale bool) (fsm.Millis, *fsm.Snapshot, error)
+	capture(ctx context.Context, stale bool) (schema.Millis, *fsm.Snapshot, error)
 	// readClaimStates fills in what the table says about the requests in list. The requests may come
 	// from any node.
 	readClaimStates(ctx context.Context, list []pending.ClaimState) error
@@ -73,7 +74,7 @@ type tableReader interface {
 	follow(ctx context.Context, q orderQuery) (*api.OrderInfo, error)
 	// format returns the cluster's format as this node last saw it, or 0. It asks no other node.
 	format() uint64
-	// usedFormat asks the leader which format the cluster uses. Once that is fsm.LatestFormat, it stops
+	// usedFormat asks the leader which format the cluster uses. Once that is schema.LatestFormat, it stops
 	// asking, because a cluster never returns to an earlier format.
 	usedFormat(ctx context.Context) (uint64, error)
 	// holds implements access.Cluster.Holds.

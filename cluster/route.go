@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // router keeps this node's links to the servers, knows the leader, and chooses the route to it.
@@ -46,8 +46,8 @@ type ownTerm struct {
 }
 
 // Send implements pending.Route.
-func (r *ownTerm) Send(p fsm.Proposal) {
-	r.term.enqueue(p, func(res fsm.Result, err error) {
+func (r *ownTerm) Send(p schema.Proposal) {
+	r.term.enqueue(p, func(res schema.Result, err error) {
 		if err != nil {
 			r.pending.Bounce(r)
 			return

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -23,8 +23,8 @@ func TestAServerThatWasSentASnapshotStartsAgain(t *testing.T) {
 	lock := func(n *Node) {
 		t.Helper()
 		locks++
-		_, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{fmt.Sprint("l", locks)}}, func(fsm.Event) {})
-		if err != nil || res.Code != fsm.Granted {
+		_, res, err := n.Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{fmt.Sprint("l", locks)}}, func(schema.Event) {})
+		if err != nil || res.Code != schema.Granted {
 			t.Fatalf("lock %d: got %+v, %v; want granted", locks, res, err)
 		}
 	}

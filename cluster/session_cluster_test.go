@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -21,7 +21,7 @@ type tableOf struct {
 	n *Node
 }
 
-func (o tableOf) read() fsm.Table {
+func (o tableOf) read() schema.Table {
 	table, err := o.n.Table(o.t.Context(), false)
 	must(o.t, err)
 	return table
@@ -69,7 +69,7 @@ func TestTranscriptsWorkAcrossNodes(t *testing.T) {
 			table := tableOf{t, f.nodes[0]}
 			nodetest.Wire{Table: table, Addrs: addrs}.Play(t, nodetest.Transcript(name))
 			for _, h := range table.read().Holds {
-				_, err := f.nodes[0].Submit(t.Context(), fsm.Break{Locks: h.Locks})
+				_, err := f.nodes[0].Submit(t.Context(), schema.Break{Locks: h.Locks})
 				must(t, err)
 			}
 		})
@@ -83,7 +83,7 @@ func TestCancelIsAnsweredWhenItIsDone(t *testing.T) {
 	f := newFarm(t, 3)
 	f.leader()
 	addrs := f.clientPorts()
-	if res := f.nodes[0].mustAcquire(t, fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, func(fsm.Event) {}); res.Code != fsm.Granted {
+	if res := f.nodes[0].mustAcquire(t, schema.Acquire{Owner: "amy", Locks: []string{"a"}}, func(schema.Event) {}); res.Code != schema.Granted {
 		t.Fatalf("got %+v, want granted", res)
 	}
 	for i := range 24 {

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
@@ -35,10 +36,10 @@ func (*lateAgent) idle() bool { return false }
 
 func (a *lateAgent) hello() peerwire.Hello {
 	a.pingState()
-	return peerwire.Hello{Protocol: peerwire.Version, ID: a.name, Name: a.name, Agent: true, Format: fsm.LatestFormat}
+	return peerwire.Hello{Protocol: peerwire.Version, ID: a.name, Name: a.name, Agent: true, Format: schema.LatestFormat}
 }
 
-func (a *lateAgent) pingState() (fsm.Incarnation, byte) {
+func (a *lateAgent) pingState() (schema.Incarnation, byte) {
 	if len(a.delays) == 0 {
 		signal(a.hangs)
 		<-a.ctx.Done()
@@ -163,15 +164,15 @@ func TestSilentAgentVouchesForNobody(t *testing.T) {
 		// The agent vouches again after its first silence.
 		delays := slices.Concat(make([]time.Duration, 8), []time.Duration{time.Second, 0, 9 * time.Second}, make([]time.Duration, 15))
 		a := &lateAgent{linkOwner: l.owner, name: "late", ctx: t.Context(), delays: delays, hangs: make(chan struct{}, 1)}
-		job := fsm.Process{Host: "192.0.2.7", Boot: "boot/1", PID: 7}
+		job := schema.Process{Host: "192.0.2.7", Boot: "boot/1", PID: 7}
 		l.owner = watchingAgent{a, liveness.Place{Hosts: []string{job.Host}, Boot: job.Boot}}
 		go func() { _ = l.connect(t.Context()) }()
 		time.Sleep(2 * time.Second)
-		stopped := fsm.Acquire{Owner: "old", Locks: []string{"db"}, Process: job, Autounlock: true}
-		stopped.Failover = fsm.Millis(failover.Milliseconds())
-		s.mustAcquire(lead, stopped, fsm.Granted, func(fsm.Event) {})
+		stopped := schema.Acquire{Owner: "old", Locks: []string{"db"}, Process: job, Autounlock: true}
+		stopped.Failover = schema.Millis(failover.Milliseconds())
+		s.mustAcquire(lead, stopped, schema.Granted, func(schema.Event) {})
 		isOverdue := func() (overdue bool) {
-			lead.server.replica.View(func(m *fsm.Machine) { overdue = m.Hold(1).Contact > fsm.ContactLate })
+			lead.server.replica.View(func(m *fsm.Machine) { overdue = m.Hold(1).Contact > schema.ContactLate })
 			return overdue
 		}
 		<-a.hangs

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/health"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -79,8 +79,8 @@ func TestSimulatedAdviceOnHostsIsSafe(t *testing.T) {
 					grants := func() bool {
 						ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 						defer cancel()
-						res, err := witness.Submit(ctx, fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("at", time.Now().UnixNano())}})
-						return err == nil && res.Code == fsm.Granted
+						res, err := witness.Submit(ctx, schema.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("at", time.Now().UnixNano())}})
+						return err == nil && res.Code == schema.Granted
 					}
 					// grantUntil reports whether the finding comes or goes while the cluster is in use.
 					grantUntil := func(found bool) bool {

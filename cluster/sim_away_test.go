@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -22,9 +22,9 @@ func TestSimulatedDeadWaiterBlocksNobody(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				gone, leader := s.follower(), s.leader()
-				simAcquire(ctx, t, leader, "ann", fsm.Granted)
-				simAcquire(ctx, t, gone, "bob", fsm.Queued)
-				simAcquire(ctx, t, leader, "cat", fsm.Queued)
+				simAcquire(ctx, t, leader, "ann", schema.Granted)
+				simAcquire(ctx, t, gone, "bob", schema.Queued)
+				simAcquire(ctx, t, leader, "cat", schema.Queued)
 				for id, n := range s.nodes {
 					if n == gone || tc.all {
 						s.net.Kill(id + ":1")
@@ -40,7 +40,7 @@ func TestSimulatedDeadWaiterBlocksNobody(t *testing.T) {
 					}
 				}
 				leader = s.leader()
-				table := s.table(ctx, leader, func(table fsm.Table) bool { return len(table.Away) > 0 })
+				table := s.table(ctx, leader, func(table schema.Table) bool { return len(table.Away) > 0 })
 				if !table.Away[table.Waits[0].Ticket] || table.Away[table.Waits[1].Ticket] != tc.all {
 					t.Errorf("got passed-over tickets %v, want those of dead nodes", table.Away)
 				}
@@ -48,16 +48,16 @@ func TestSimulatedDeadWaiterBlocksNobody(t *testing.T) {
 				if tc.all {
 					next = ""
 				}
-				res, err := leader.Submit(ctx, fsm.Release{Owner: "ann", Locks: []string{"x"}})
-				if err != nil || res.Code != fsm.Done || res.Owner != next {
+				res, err := leader.Submit(ctx, schema.Release{Owner: "ann", Locks: []string{"x"}})
+				if err != nil || res.Code != schema.Done || res.Owner != next {
 					t.Fatalf("release: got %+v, %v; want done", res, err)
 				}
-				if _, err := leader.Submit(ctx, fsm.Release{Owner: "cat", Locks: []string{"x"}}); err != nil {
+				if _, err := leader.Submit(ctx, schema.Release{Owner: "cat", Locks: []string{"x"}}); err != nil {
 					t.Fatal(err)
 				}
-				simAcquire(ctx, t, leader, "dan", fsm.Granted)
+				simAcquire(ctx, t, leader, "dan", schema.Granted)
 				// In the end, the dead waiter is removed from the queue.
-				s.table(ctx, leader, func(table fsm.Table) bool { return len(table.Waits) == 0 && len(table.Holds) == 1 })
+				s.table(ctx, leader, func(table schema.Table) bool { return len(table.Waits) == 0 && len(table.Holds) == 1 })
 			})
 		})
 	}
@@ -73,15 +73,15 @@ func TestSimulatedReconnectedWaiterIsFirst(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		cut, leader := s.follower(), s.leader()
-		simAcquire(ctx, t, leader, "ann", fsm.Granted)
-		bob := simAcquire(ctx, t, cut, "bob", fsm.Queued)
-		cat := simAcquire(ctx, t, leader, "cat", fsm.Queued)
-		simAcquire(ctx, t, leader, "dan", fsm.Queued)
+		simAcquire(ctx, t, leader, "ann", schema.Granted)
+		bob := simAcquire(ctx, t, cut, "bob", schema.Queued)
+		cat := simAcquire(ctx, t, leader, "cat", schema.Queued)
+		simAcquire(ctx, t, leader, "dan", schema.Queued)
 		s.net.Isolate(cut.Name() + ":1")
-		s.table(ctx, leader, func(table fsm.Table) bool { return len(table.Away) == 1 })
+		s.table(ctx, leader, func(table schema.Table) bool { return len(table.Away) == 1 })
 		release := func(owner, next string) {
 			t.Helper()
-			res, err := leader.Submit(ctx, fsm.Release{Owner: owner, Locks: []string{"x"}})
+			res, err := leader.Submit(ctx, schema.Release{Owner: owner, Locks: []string{"x"}})
 			if err != nil || res.Owner != next {
 				t.Fatalf("release by %s: got %+v, %v; want next owner %q", owner, res, err, next)
 			}
@@ -89,7 +89,7 @@ func TestSimulatedReconnectedWaiterIsFirst(t *testing.T) {
 		release("ann", "cat")
 		fence := cat.fence(ctx, t)
 		s.net.Heal()
-		s.table(ctx, leader, func(table fsm.Table) bool { return len(table.Away) == 0 })
+		s.table(ctx, leader, func(table schema.Table) bool { return len(table.Away) == 0 })
 		release("cat", "bob")
 		if f := bob.fence(ctx, t); f != fence+1 {
 			t.Errorf("got fence %d, want %d", f, fence+1)
@@ -120,10 +120,10 @@ func TestSimulatedIdleClusterWritesNothing(t *testing.T) {
 
 // simAcquire requests the lock x. If the parameter want is 0, the answer may be granted or
 // queued.
-func simAcquire(ctx context.Context, t *testing.T, n *Node, owner string, want fsm.Code) *simWaiter {
+func simAcquire(ctx context.Context, t *testing.T, n *Node, owner string, want schema.Code) *simWaiter {
 	t.Helper()
 	w := &simWaiter{owner: owner, node: n, told: make(chan struct{})}
-	_, res, err := n.Acquire(ctx, fsm.Acquire{Owner: owner, Locks: []string{"x"}, Block: true}, w.notify)
+	_, res, err := n.Acquire(ctx, schema.Acquire{Owner: owner, Locks: []string{"x"}, Block: true}, w.notify)
 	if err != nil || want != 0 && res.Code != want {
 		t.Fatalf("%s by %s: got %+v, %v; want code %v", owner, n.Name(), res, err, want)
 	}
@@ -131,7 +131,7 @@ func simAcquire(ctx context.Context, t *testing.T, n *Node, owner string, want f
 }
 
 // table polls the lock table until good returns true for it, and returns that table.
-func (s *sim) table(ctx context.Context, n *Node, good func(fsm.Table) bool) fsm.Table {
+func (s *sim) table(ctx context.Context, n *Node, good func(schema.Table) bool) schema.Table {
 	s.t.Helper()
 	for {
 		table, err := n.Table(ctx, false)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -68,7 +69,7 @@ type chaos struct {
 // first, cleanUp does it.
 type leftover struct {
 	node    *simNode
-	release fsm.Release
+	release schema.Release
 }
 
 func newChaos(t *testing.T, seed uint64, servers, agents int) *chaos {
@@ -201,7 +202,7 @@ func (c *chaos) opened(r *simRequest) {
 	c.requests = append(c.requests, r)
 }
 
-func (c *chaos) abandoned(n *simNode, r fsm.Release) {
+func (c *chaos) abandoned(n *simNode, r schema.Release) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.left = append(c.left, leftover{n, r})
@@ -291,7 +292,7 @@ func (c *chaos) injectFault() {
 			c.check.losing(g, "broken")
 			c.check.tally("breaks")
 			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-			_, _ = c.pick(c.rng).Submit(ctx, fsm.Break{Locks: g.locks[:1], Fence: g.fence, By: "chaos"})
+			_, _ = c.pick(c.rng).Submit(ctx, schema.Break{Locks: g.locks[:1], Fence: g.fence, By: "chaos"})
 			cancel()
 		}
 	}
@@ -336,7 +337,7 @@ func (c *chaos) settle() {
 	if now := c.leader().server.replica.AppliedIndex(); now != written {
 		var last raft.Log
 		_ = c.leader().server.entries.GetLog(now, &last) // if it fails, the message has an empty entry
-		e, _ := fsm.DecodeEntry(last.Data)
+		e, _ := schema.DecodeEntry(last.Data)
 		c.check.fail("the idle cluster wrote %d log entries in 3 s, want none; the last one is %#v", now-written, e)
 	}
 	c.mu.Lock()

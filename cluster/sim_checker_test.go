@@ -8,17 +8,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // grant is a hold as its client knows it. It begins when the client is told of the grant. It
 // ends when the client asks for the release, or is told that the hold has ended.
 type grant struct {
-	fence   fsm.Fence
-	ticket  fsm.Ticket // the ticket of the wait before the grant, if known
+	fence   schema.Fence
+	ticket  schema.Ticket // the ticket of the wait before the grant, if known
 	who     string
 	locks   []string
-	mode    fsm.Mode
+	mode    schema.Mode
 	slots   uint32
 	limit   time.Duration
 	asked   time.Time // the time of the first request
@@ -36,37 +36,37 @@ type checker struct {
 	seed    uint64
 	stop    chan struct{} // closed at the first error
 	mu      sync.Mutex
-	byFence map[fsm.Fence]*grant
+	byFence map[schema.Fence]*grant
 	list    []*grant
 	bad     int
-	away    map[fsm.Ticket][]awaySpan // when the node of a waiter was disconnected
-	ended   map[string]fsm.Fence      // by lock: the fence of the latest exclusive hold that a client has asked to release
+	away    map[schema.Ticket][]awaySpan // when the node of a waiter was disconnected
+	ended   map[string]schema.Fence      // by lock: the fence of the latest exclusive hold that a client has asked to release
 	count   map[string]int
 }
 
 func newChecker(t *testing.T, seed uint64) *checker {
 	return &checker{
 		t: t, seed: seed, stop: make(chan struct{}),
-		byFence: make(map[fsm.Fence]*grant), away: make(map[fsm.Ticket][]awaySpan), ended: make(map[string]fsm.Fence), count: make(map[string]int),
+		byFence: make(map[schema.Fence]*grant), away: make(map[schema.Ticket][]awaySpan), ended: make(map[string]schema.Fence), count: make(map[string]int),
 	}
 }
 
 // awaySpan is a time in which a waiter may be passed over, because its node is disconnected. The
 // grants of that time have the fences in (from, to].
-type awaySpan struct{ from, to fsm.Fence }
+type awaySpan struct{ from, to schema.Fence }
 
 // watch reads a node's events until they end, and notes which waiters may be passed over.
-func (c *checker) watch(events <-chan fsm.Event) {
-	last, open := fsm.Fence(0), make(map[fsm.Ticket]int)
+func (c *checker) watch(events <-chan schema.Event) {
+	last, open := schema.Fence(0), make(map[schema.Ticket]int)
 	for e := range events {
 		c.mu.Lock()
 		switch e.Kind {
-		case fsm.EventGranted:
+		case schema.EventGranted:
 			last = e.Fence
-		case fsm.EventAway:
+		case schema.EventAway:
 			open[e.Ticket] = len(c.away[e.Ticket])
 			c.away[e.Ticket] = append(c.away[e.Ticket], awaySpan{from: last, to: math.MaxUint64})
-		case fsm.EventBack:
+		case schema.EventBack:
 			if i, ok := open[e.Ticket]; ok {
 				c.away[e.Ticket][i].to = last
 				delete(open, e.Ticket)
@@ -77,7 +77,7 @@ func (c *checker) watch(events <-chan fsm.Event) {
 }
 
 // passed reports whether a ticket could be passed over when fence f was granted.
-func (c *checker) passed(t fsm.Ticket, f fsm.Fence) bool {
+func (c *checker) passed(t schema.Ticket, f schema.Fence) bool {
 	return slices.ContainsFunc(c.away[t], func(s awaySpan) bool { return f > s.from && f <= s.to })
 }
 
@@ -116,7 +116,7 @@ func overlap(a, b *grant) string {
 
 // told notes that a client was told of a grant, and returns the grant. The client may be told
 // of the same grant again, if it repeats its request.
-func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fence, ticket fsm.Ticket, locks []string) *grant {
+func (c *checker) told(who string, a schema.Acquire, asked time.Time, fence schema.Fence, ticket schema.Ticket, locks []string) *grant {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.count["granted"]++
@@ -131,7 +131,7 @@ func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fen
 		fence: fence, ticket: ticket, who: who, locks: locks, mode: a.Mode, slots: a.Slots,
 		limit: time.Duration(a.Limit) * time.Millisecond, asked: asked, held: true,
 	}
-	if fence == 0 || len(locks) == 0 || a.Choice == fsm.All && len(locks) != len(a.Locks) || a.Choice == fsm.Any && len(locks) != 1 {
+	if fence == 0 || len(locks) == 0 || a.Choice == schema.All && len(locks) != len(a.Locks) || a.Choice == schema.Any && len(locks) != 1 {
 		c.errorf("%s: granted %v with fence %d for %+v", who, locks, fence, a)
 	}
 	if a.Limit != 0 {
@@ -141,7 +141,7 @@ func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fen
 		if !slices.Contains(a.Locks, l) {
 			c.errorf("%s: granted %s, asked for %v", who, l, a.Locks)
 		}
-		if last := c.ended[l]; last > fence && a.Mode == fsm.Exclusive {
+		if last := c.ended[l]; last > fence && a.Mode == schema.Exclusive {
 			g.suspect = append(g.suspect, fmt.Sprintf("the client was told after the release of fence %d of %s", last, l))
 		}
 	}
@@ -154,10 +154,10 @@ func (c *checker) told(who string, a fsm.Acquire, asked time.Time, fence fsm.Fen
 		if l == "" {
 			continue
 		}
-		if h.mode == g.mode && g.mode == fsm.Shared {
+		if h.mode == g.mode && g.mode == schema.Shared {
 			continue
 		}
-		if h.mode == g.mode && g.mode == fsm.Slots && h.slots == g.slots {
+		if h.mode == g.mode && g.mode == schema.Slots && h.slots == g.slots {
 			if sharers[l]++; sharers[l] < int(g.slots) {
 				continue
 			}
@@ -182,7 +182,7 @@ func (c *checker) releasing(g *grant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	g.held, g.leaving = false, true
-	if g.mode == fsm.Exclusive {
+	if g.mode == schema.Exclusive {
 		for _, l := range g.locks {
 			c.ended[l] = max(c.ended[l], g.fence)
 		}
@@ -198,7 +198,7 @@ func (c *checker) released(g *grant, held bool) {
 	switch {
 	case !held && !g.lost:
 		c.lose(g, "it had ended before its owner released it")
-	case held && len(g.suspect) > 0 && g.mode == fsm.Exclusive:
+	case held && len(g.suspect) > 0 && g.mode == schema.Exclusive:
 		c.errorf("%s held fence %d of %v until its own release, but %v", g.who, g.fence, g.locks, g.suspect)
 	}
 }
@@ -213,15 +213,15 @@ func (c *checker) losing(g *grant, why string) {
 }
 
 // toldEnd notes that a client was told that its hold has ended.
-func (c *checker) toldEnd(g *grant, e fsm.Event) {
+func (c *checker) toldEnd(g *grant, e schema.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.count["lost: "+e.Cause.String()]++
 	// The table counts time in whole milliseconds, so a difference of 1 ms is not an error.
-	if e.Cause == fsm.CauseLimit && time.Since(g.asked) < g.limit-time.Millisecond {
+	if e.Cause == schema.CauseLimit && time.Since(g.asked) < g.limit-time.Millisecond {
 		c.errorf("%s: the limit of %v ended the hold %v after the request", g.who, g.limit, time.Since(g.asked))
 	}
-	if g.leaving && e.Cause == fsm.CauseNone {
+	if g.leaving && e.Cause == schema.CauseNone {
 		return // the node missed the release, and noticed only that the hold had ended
 	}
 	c.lose(g, fmt.Sprintf("its client was told %v %v", e.Kind, e.Cause))
@@ -269,7 +269,7 @@ func (c *checker) conclude() {
 		if len(g.suspect) > 0 && g.mayLose == "" {
 			c.errorf("%s had fence %d of %v, which only its owner may end, but %v", g.who, g.fence, g.locks, g.suspect)
 		}
-		if g.ticket == 0 || g.mode != fsm.Exclusive || len(g.locks) != 1 {
+		if g.ticket == 0 || g.mode != schema.Exclusive || len(g.locks) != 1 {
 			continue
 		}
 		// Exclusive waiters get a lock in the order of their tickets, while their nodes are

@@ -9,14 +9,14 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // simRequest is one Acquire or Attach, and everything that its client is told about it.
 type simRequest struct {
 	client  *simClient
 	node    *simNode
-	a       fsm.Acquire
+	a       schema.Acquire
 	who     string
 	asked   time.Time
 	claim   *Claim
@@ -27,12 +27,12 @@ type simRequest struct {
 	granted bool
 	ended   bool
 	waiting bool
-	last    fsm.Event
+	last    schema.Event
 	g       *grant
 }
 
 // notify checks the order of the events: at most one grant, and then at most one end.
-func (r *simRequest) notify(e fsm.Event) {
+func (r *simRequest) notify(e schema.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.quiet {
@@ -43,20 +43,20 @@ func (r *simRequest) notify(e fsm.Event) {
 		chk.fail("%s by %s: got event %v %v after the request had ended by %v %v", r.who, r.node.Name(), e.Kind, e.Cause, r.last.Kind, r.last.Cause)
 	}
 	switch e.Kind {
-	case fsm.EventGranted:
+	case schema.EventGranted:
 		if r.granted {
 			chk.fail("%s by %s: got a second grant, with fence %d", r.who, r.node.Name(), e.Fence)
 		}
 		r.granted, r.waiting = true, false
 		r.g = chk.told(r.who, r.a, r.asked, e.Fence, e.Ticket, e.Locks)
-	case fsm.EventWithdrawn:
+	case schema.EventWithdrawn:
 		if r.granted {
 			chk.fail("%s by %s: withdrawn after its grant", r.who, r.node.Name())
 		}
 		r.ended = true
-	case fsm.EventSuperseded:
+	case schema.EventSuperseded:
 		r.ended = true
-	case fsm.EventReleased:
+	case schema.EventReleased:
 		r.ended = true
 		if r.g != nil {
 			chk.toldEnd(r.g, e)
@@ -72,16 +72,16 @@ func (r *simRequest) notify(e fsm.Event) {
 }
 
 // answered checks the answer to an Acquire.
-func (r *simRequest) answered(res fsm.Result) {
+func (r *simRequest) answered(res schema.Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	chk := r.client.chaos.check
 	switch res.Code {
-	case fsm.Granted:
+	case schema.Granted:
 		if r.granted && r.g.fence != res.Fence {
 			chk.fail("%s by %s: got an event with fence %d, and an answer with fence %d", r.who, r.node.Name(), r.g.fence, res.Fence)
 		}
-		if r.ended && r.last.Kind == fsm.EventSuperseded {
+		if r.ended && r.last.Kind == schema.EventSuperseded {
 			return
 		}
 		if !r.granted {
@@ -91,16 +91,16 @@ func (r *simRequest) answered(res fsm.Result) {
 				chk.toldEnd(r.g, r.last)
 			}
 		}
-	case fsm.Queued:
+	case schema.Queued:
 		if !r.a.Block {
 			chk.fail("%s by %s: queued, although Block is not set", r.who, r.node.Name())
 		}
 		r.waiting = !r.granted && !r.ended
-	case fsm.Busy, fsm.Refused:
+	case schema.Busy, schema.Refused:
 		if r.granted || r.ended {
 			chk.fail("%s by %s: got event %v, and answer %v", r.who, r.node.Name(), r.last.Kind, res.Code)
 		}
-		if res.Code == fsm.Busy && r.a.Block || res.Code == fsm.Refused && r.a.Mode != fsm.Slots {
+		if res.Code == schema.Busy && r.a.Block || res.Code == schema.Refused && r.a.Mode != schema.Slots {
 			chk.fail("%s by %s: got unexpected answer %v %q to %+v", r.who, r.node.Name(), res.Code, res.Reason, r.a)
 		}
 		r.ended = true
@@ -124,11 +124,11 @@ func (r *simRequest) state() (g *grant, waiting, ended bool) {
 }
 
 // end returns the event that ended the request, or an empty one.
-func (r *simRequest) end() fsm.Event {
+func (r *simRequest) end() schema.Event {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.ended {
-		return fsm.Event{}
+		return schema.Event{}
 	}
 	return r.last
 }
@@ -151,9 +151,9 @@ func (c *simClient) run(ctx context.Context) {
 	}
 }
 
-func (c *simClient) request() fsm.Acquire {
+func (c *simClient) request() schema.Acquire {
 	names := []string{"a", "b", "c", "d"}
-	a := fsm.Acquire{Owner: fmt.Sprintf("%s.%d", c.name, c.gen), Block: c.rng.IntN(4) > 0}
+	a := schema.Acquire{Owner: fmt.Sprintf("%s.%d", c.name, c.gen), Block: c.rng.IntN(4) > 0}
 	if c.rng.IntN(2) == 0 {
 		for i := range a.ID {
 			a.ID[i] = byte(c.rng.Uint32())
@@ -163,21 +163,21 @@ func (c *simClient) request() fsm.Acquire {
 	a.Locks = names[:1]
 	switch c.rng.IntN(10) {
 	case 0:
-		a.Locks, a.Choice = names[:2], fsm.All
+		a.Locks, a.Choice = names[:2], schema.All
 	case 1:
 		a.Locks = names[:3]
 	case 2, 3:
-		a.Mode = fsm.Shared
+		a.Mode = schema.Shared
 	case 4:
-		a.Locks, a.Mode, a.Slots = []string{"s"}, fsm.Slots, 2
+		a.Locks, a.Mode, a.Slots = []string{"s"}, schema.Slots, 2
 	case 5:
-		a.Limit = fsm.Millis(500 + c.rng.IntN(3000))
+		a.Limit = schema.Millis(500 + c.rng.IntN(3000))
 	}
 	return a
 }
 
 // ask makes a request through one node. If it returns an error, the outcome is unknown.
-func (c *simClient) ask(ctx context.Context, n *simNode, a fsm.Acquire, asked time.Time, timeout time.Duration) (*simRequest, error) {
+func (c *simClient) ask(ctx context.Context, n *simNode, a schema.Acquire, asked time.Time, timeout time.Duration) (*simRequest, error) {
 	r := &simRequest{
 		client: c, node: n, a: a, who: fmt.Sprintf("%s/%x", a.Owner, a.ID[:2]),
 		asked: asked, changed: make(chan struct{}, 1),
@@ -198,7 +198,7 @@ func (c *simClient) ask(ctx context.Context, n *simNode, a fsm.Acquire, asked ti
 }
 
 // retry makes a request through one node after the other, until one answers.
-func (c *simClient) retry(ctx context.Context, a fsm.Acquire, asked time.Time) *simRequest {
+func (c *simClient) retry(ctx context.Context, a schema.Acquire, asked time.Time) *simRequest {
 	for ctx.Err() == nil {
 		n := c.chaos.pick(c.rng)
 		r, err := c.ask(ctx, n, a, asked, time.Hour)
@@ -225,7 +225,7 @@ func (c *simClient) once(ctx context.Context) {
 	r, err := c.ask(ctx, n, a, time.Now(), timeout)
 	if err != nil {
 		c.mayConflict = true
-		c.chaos.abandoned(n, fsm.Release{Owner: a.Owner, ID: a.ID, Locks: a.Locks})
+		c.chaos.abandoned(n, schema.Release{Owner: a.Owner, ID: a.ID, Locks: a.Locks})
 		return
 	}
 	if r = c.await(ctx, r); r != nil {
@@ -249,7 +249,7 @@ func (c *simClient) await(ctx context.Context, r *simRequest) *simRequest {
 	for {
 		g, waiting, ended := r.state()
 		end := r.end()
-		if end.Kind == fsm.EventSuperseded {
+		if end.Kind == schema.EventSuperseded {
 			if !c.mayConflict {
 				c.chaos.check.fail("%s by %s: superseded, although there was no later request", r.who, r.node.Name())
 			}
@@ -264,7 +264,7 @@ func (c *simClient) await(ctx context.Context, r *simRequest) *simRequest {
 			return r
 		}
 		if !waiting || ended {
-			if end.Kind == fsm.EventWithdrawn {
+			if end.Kind == schema.EventWithdrawn {
 				c.chaos.check.fail("%s by %s: withdrawn by the cluster, cause %v", r.who, r.node.Name(), end.Cause)
 			}
 			return nil
@@ -312,7 +312,7 @@ func (c *simClient) giveUp(ctx context.Context, r *simRequest) {
 	if g, _, _ := r.state(); g != nil {
 		c.chaos.check.releasing(g)
 	}
-	release := fsm.Release{Owner: r.a.Owner, ID: r.a.ID, Locks: r.a.Locks}
+	release := schema.Release{Owner: r.a.Owner, ID: r.a.ID, Locks: r.a.Locks}
 	if c.rng.IntN(2) == 0 {
 		c.release(ctx, release)
 		c.chaos.check.tally("waits released")
@@ -324,12 +324,12 @@ func (c *simClient) giveUp(ctx context.Context, r *simRequest) {
 // hangUp ends an old connection. The client has repeated its request over a new one.
 func (c *simClient) hangUp(r *simRequest) {
 	r.ignore()
-	c.cancel(r, fsm.Release{Owner: r.a.Owner, ID: r.a.ID, Locks: r.a.Locks})
+	c.cancel(r, schema.Release{Owner: r.a.Owner, ID: r.a.ID, Locks: r.a.Locks})
 }
 
 // cancel tells the node to undo the request. The node then withdraws the waiter, or releases
 // the hold. This takes a while, and cancel does not wait for it.
-func (c *simClient) cancel(r *simRequest, release fsm.Release) {
+func (c *simClient) cancel(r *simRequest, release schema.Release) {
 	c.mayConflict = true
 	c.chaos.abandoned(r.node, release)
 	r.claim.Cancel()
@@ -337,7 +337,7 @@ func (c *simClient) cancel(r *simRequest, release fsm.Release) {
 
 // release sends a Release until it is answered. If a try fails, it may still have ended the
 // hold, so release returns sure = false.
-func (c *simClient) release(ctx context.Context, rel fsm.Release) (res fsm.Result, sure bool) {
+func (c *simClient) release(ctx context.Context, rel schema.Release) (res schema.Result, sure bool) {
 	sure = true
 	for ctx.Err() == nil {
 		try, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -389,13 +389,13 @@ func (c *simClient) holdAndRelease(ctx context.Context, r *simRequest) {
 	chk.releasing(g)
 	if !attached && c.rng.IntN(6) == 0 {
 		r.ignore()
-		c.cancel(r, fsm.Release{Fence: g.fence})
+		c.cancel(r, schema.Release{Fence: g.fence})
 		return
 	}
 	if c.rng.IntN(6) == 0 {
-		c.release(ctx, fsm.Release{Owner: r.a.Owner, ID: r.a.ID, Locks: r.a.Locks})
-	} else if res, sure := c.release(ctx, fsm.Release{Fence: g.fence}); sure {
-		chk.released(g, res.Code == fsm.Done)
+		c.release(ctx, schema.Release{Owner: r.a.Owner, ID: r.a.ID, Locks: r.a.Locks})
+	} else if res, sure := c.release(ctx, schema.Release{Fence: g.fence}); sure {
+		chk.released(g, res.Code == schema.Done)
 	}
 	r.ignore()
 	if c.rng.IntN(2) == 0 {
@@ -413,7 +413,7 @@ func (c *simClient) checkStatus(ctx context.Context, g *grant) {
 	n := c.chaos.pick(c.rng)
 	owner := fmt.Sprintf("%s.%d", c.name, c.gen)
 	res, err := n.Status(try, owner, g.locks)
-	if err == nil && c.chaos.check.firm(g) && (res.Code != fsm.Granted || res.Fence != g.fence) {
+	if err == nil && c.chaos.check.firm(g) && (res.Code != schema.Granted || res.Fence != g.fence) {
 		c.chaos.check.fail("%s holds fence %d of %v, but %s answers %+v", owner, g.fence, g.locks, n.Name(), res)
 	}
 	c.chaos.check.tally("reads")
@@ -433,12 +433,12 @@ func (c *simClient) attach(ctx context.Context, r *simRequest, g *grant) (*simRe
 	case err != nil:
 		to.ignore()
 		return r, true // the attach may have taken effect; then no connection is told when the hold ends
-	case res.Code == fsm.Done:
+	case res.Code == schema.Done:
 		c.chaos.check.tally("attached")
 		to.claim = claim
 		c.chaos.opened(to)
 		return to, true
-	case res.Code != fsm.NotHeld:
+	case res.Code != schema.NotHeld:
 		c.chaos.check.fail("%s: attach: %+v", r.who, res)
 	}
 	c.chaos.check.releasing(g)

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
@@ -50,7 +50,7 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 	}{
 		{"before Raft shuts down", func(n *Node, log *stallingLog, calls *sync.WaitGroup) func() {
 			resume := log.stall()
-			n.server.raft.Apply(fsm.AppendEntry(nil, fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.Tick{}}}}), 0)
+			n.server.raft.Apply(schema.AppendEntry(nil, schema.Entry{Proposals: []schema.Proposal{{Command: schema.Tick{}}}}), 0)
 			verify := n.router.leading.Load().reads.verify
 			for range many {
 				calls.Go(func() { _ = verify() })

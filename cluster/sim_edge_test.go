@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // follower returns a node that does not lead.
@@ -37,21 +38,21 @@ func TestABadCommandOfAFollowerIsRefused(t *testing.T) {
 		n := s.follower()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		long := strings.Repeat("x", fsm.MaxName+1)
-		for _, c := range []fsm.Command{
-			fsm.Release{Owner: "amy", Locks: []string{long}},
-			fsm.Break{Locks: make([]string, fsm.MaxLocks+1), By: "amy"},
-			fsm.ProcessGone{Process: fsm.Process{Host: "h", PID: 1}, Fences: make([]fsm.Fence, fsm.MaxNamed+1)},
-			fsm.Renew{Owner: strings.Repeat("y", 100_000), Fence: 1},
+		long := strings.Repeat("x", schema.MaxName+1)
+		for _, c := range []schema.Command{
+			schema.Release{Owner: "amy", Locks: []string{long}},
+			schema.Break{Locks: make([]string, schema.MaxLocks+1), By: "amy"},
+			schema.ProcessGone{Process: schema.Process{Host: "h", PID: 1}, Fences: make([]schema.Fence, schema.MaxNamed+1)},
+			schema.Renew{Owner: strings.Repeat("y", 100_000), Fence: 1},
 		} {
-			if res, err := n.Submit(ctx, c); err != nil || res.Code != fsm.Refused || res.Reason == "" {
+			if res, err := n.Submit(ctx, c); err != nil || res.Code != schema.Refused || res.Reason == "" {
 				t.Errorf("%.60v: got %+v, %v; want refused with a reason", c, res, err)
 			}
 		}
-		if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{long}}, nil); err != nil || res.Code != fsm.Refused {
+		if _, res, err := n.Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{long}}, nil); err != nil || res.Code != schema.Refused {
 			t.Errorf("acquire: got %+v, %v; want refused", res, err)
 		}
-		if _, res, err := n.Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+		if _, res, err := n.Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{"a"}}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 			t.Errorf("afterwards: got %+v, %v; want granted", res, err)
 		}
 	})
@@ -68,19 +69,19 @@ func TestLimitsAreNeverEarly(t *testing.T) {
 		for i := range 40 {
 			time.Sleep(time.Millisecond + 25*time.Microsecond)
 			over := make(chan time.Time, 1)
-			ask := fsm.Acquire{Owner: "amy", Locks: []string{"a"}, Limit: fsm.Millis(span / time.Millisecond)}
+			ask := schema.Acquire{Owner: "amy", Locks: []string{"a"}, Limit: schema.Millis(span / time.Millisecond)}
 			if i%2 == 1 {
 				ask.Limit, ask.Lease = 0, ask.Limit
 			}
 			from := time.Now()
-			res := n.mustAcquire(t, ask, func(e fsm.Event) { over <- time.Now() })
-			if res.Code != fsm.Granted {
+			res := n.mustAcquire(t, ask, func(e schema.Event) { over <- time.Now() })
+			if res.Code != schema.Granted {
 				t.Fatalf("got %+v, want granted", res)
 			}
 			// Every log entry moves the time of the table.
 			for len(over) == 0 {
 				time.Sleep(130 * time.Microsecond)
-				_, err := n.Submit(t.Context(), fsm.Release{Owner: "bob", Locks: []string{"b"}})
+				_, err := n.Submit(t.Context(), schema.Release{Owner: "bob", Locks: []string{"b"}})
 				must(t, err)
 			}
 			if took := (<-over).Sub(from); took < span || took > span+2*time.Millisecond {
@@ -127,11 +128,11 @@ func TestCloseInEveryState(t *testing.T) {
 				ctx := context.Background()
 				for _, n := range s.nodes {
 					calls.Go(func() {
-						_, _, err := n.Acquire(ctx, fsm.Acquire{Owner: n.Name(), Locks: []string{"a"}, Block: true}, func(fsm.Event) {})
+						_, _, err := n.Acquire(ctx, schema.Acquire{Owner: n.Name(), Locks: []string{"a"}, Block: true}, func(schema.Event) {})
 						returned("acquire", err)
 					})
 					calls.Go(func() {
-						_, err := n.Submit(ctx, fsm.Release{Owner: n.Name(), Locks: []string{"b"}})
+						_, err := n.Submit(ctx, schema.Release{Owner: n.Name(), Locks: []string{"b"}})
 						returned("submit", err)
 					})
 					calls.Go(func() { _, err := n.Status(ctx, n.Name(), []string{"a"}); returned("status", err) })
@@ -153,7 +154,7 @@ func TestCloseInEveryState(t *testing.T) {
 					if _, err := n.Status(ctx, "amy", []string{"a"}); err == nil {
 						t.Errorf("%s answers a read after Close, want an error", n.Name())
 					}
-					if _, err := n.Submit(ctx, fsm.Tick{}); err == nil {
+					if _, err := n.Submit(ctx, schema.Tick{}); err == nil {
 						t.Errorf("%s accepts a command after Close, want an error", n.Name())
 					}
 				}
@@ -183,20 +184,20 @@ func TestStaleRequestCannotTakeTheLock(t *testing.T) {
 				defer s.close()
 				first := s.follower()
 				ctx := context.Background()
-				if _, err := first.Submit(ctx, fsm.Release{Owner: "x", Locks: []string{"x"}}); err != nil {
+				if _, err := first.Submit(ctx, schema.Release{Owner: "x", Locks: []string{"x"}}); err != nil {
 					t.Fatal(err)
 				}
 				s.net.Isolate(first.self.addr)
 				time.Sleep(tt.before)
-				amy := fsm.Acquire{Owner: "amy", ID: fsm.RequestID{1}, Locks: []string{"a"}, Block: true}
+				amy := schema.Acquire{Owner: "amy", ID: schema.RequestID{1}, Locks: []string{"a"}, Block: true}
 				short, cancel := context.WithTimeout(ctx, time.Second)
 				defer cancel()
-				if _, _, err := first.Acquire(short, amy, func(fsm.Event) {}); err == nil {
+				if _, _, err := first.Acquire(short, amy, func(schema.Event) {}); err == nil {
 					t.Fatal("a node that is cut off has answered, want an error")
 				}
-				var told []fsm.Event
-				_, res, err := s.leader().Acquire(ctx, amy, func(e fsm.Event) { told = append(told, e) })
-				if err != nil || res.Code != fsm.Granted {
+				var told []schema.Event
+				_, res, err := s.leader().Acquire(ctx, amy, func(e schema.Event) { told = append(told, e) })
+				if err != nil || res.Code != schema.Granted {
 					t.Fatalf("got %+v, %v; want granted", res, err)
 				}
 				time.Sleep(tt.after)
@@ -220,9 +221,9 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 		defer s.close()
 		leader, n := s.leader(), s.follower()
 		ctx := context.Background()
-		a := fsm.Acquire{Owner: "amy", Locks: []string{"a"}}
-		_, held, err := n.Acquire(ctx, a, func(fsm.Event) {})
-		if err != nil || held.Code != fsm.Granted {
+		a := schema.Acquire{Owner: "amy", Locks: []string{"a"}}
+		_, held, err := n.Acquire(ctx, a, func(schema.Event) {})
+		if err != nil || held.Code != schema.Granted {
 			t.Fatalf("got %+v, %v; want granted", held, err)
 		}
 		for _, node := range s.nodes {
@@ -233,12 +234,12 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 		time.Sleep(2 * pingInterval) // until the leader knows
 		leader.server.space.Set(0, true)
 		for _, via := range []*Node{leader, n} {
-			_, res, err := via.Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: []string{"b"}, Block: true}, func(fsm.Event) {})
-			if err != nil || res.Code != fsm.Refused || !strings.Contains(res.Reason, "disk") {
+			_, res, err := via.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: []string{"b"}, Block: true}, func(schema.Event) {})
+			if err != nil || res.Code != schema.Refused || !strings.Contains(res.Reason, "disk") {
 				t.Errorf("by %s: got %+v, %v; want refused", via.Name(), res, err)
 			}
 		}
-		if res, err := n.Submit(ctx, fsm.Release{Fence: held.Fence}); err != nil || res.Code != fsm.Done {
+		if res, err := n.Submit(ctx, schema.Release{Fence: held.Fence}); err != nil || res.Code != schema.Done {
 			t.Errorf("release: got %+v, %v; want done", res, err)
 		}
 		if s.leader() != leader {
@@ -246,7 +247,7 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 		}
 		n.server.space.Set(1<<30, false)
 		time.Sleep(2 * pingInterval)
-		if _, res, err := leader.Acquire(ctx, a, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+		if _, res, err := leader.Acquire(ctx, a, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 			t.Errorf("with space on %s: got %+v, %v; want granted", n.Name(), res, err)
 		}
 		if s.leader() != n {
@@ -271,8 +272,8 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		ctx := context.Background()
-		_, res, err := old.Acquire(ctx, fsm.Acquire{Owner: "amy", Locks: []string{"a"}}, func(fsm.Event) {})
-		if err != nil || res.Code != fsm.Granted {
+		_, res, err := old.Acquire(ctx, schema.Acquire{Owner: "amy", Locks: []string{"a"}}, func(schema.Event) {})
+		if err != nil || res.Code != schema.Granted {
 			t.Errorf("got %+v, %v; want granted", res, err)
 		}
 		synctest.Wait() // the new leader may answer before the former one has noticed the change; no time passes
@@ -302,7 +303,7 @@ func TestEventStreamEndsAtASnapshot(t *testing.T) {
 		owners := func(from, to int) {
 			for i := from; i < to; i++ {
 				name := fmt.Sprintf("u%d", i)
-				if _, res, err := leader.Acquire(ctx, fsm.Acquire{Owner: name, Locks: []string{name}}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+				if _, res, err := leader.Acquire(ctx, schema.Acquire{Owner: name, Locks: []string{name}}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 					t.Fatalf("got %+v, %v; want granted", res, err)
 				}
 			}
@@ -340,7 +341,7 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 		time.Sleep(5 * time.Second) // until all have joined
 		for _, n := range s.nodes {
 			old := n.pending.Incarnation()
-			if _, err := leader.router.leading.Load().do(context.Background(), fsm.NodeGone{Node: old}); err != nil {
+			if _, err := leader.router.leading.Load().do(context.Background(), schema.NodeGone{Node: old}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(5 * time.Second)
@@ -361,21 +362,21 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 // Meanwhile its clients move to another node. The first node reconnects, unaware that they have
 // moved. It must not take back the holds and waiters of those clients.
 func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
-	amy := fsm.Acquire{Owner: "amy", ID: fsm.RequestID{1}, Locks: []string{"a"}, Block: true}
+	amy := schema.Acquire{Owner: "amy", ID: schema.RequestID{1}, Locks: []string{"a"}, Block: true}
 	tests := []struct {
 		name string
 		held bool // another owner has the lock first, so amy waits
-		move func(ctx context.Context, n *Node, fence fsm.Fence, notify func(fsm.Event)) (fsm.Result, error)
+		move func(ctx context.Context, n *Node, fence schema.Fence, notify func(schema.Event)) (schema.Result, error)
 	}{
-		{"a hold, attached elsewhere", false, func(ctx context.Context, n *Node, fence fsm.Fence, notify func(fsm.Event)) (fsm.Result, error) {
+		{"a hold, attached elsewhere", false, func(ctx context.Context, n *Node, fence schema.Fence, notify func(schema.Event)) (schema.Result, error) {
 			_, res, err := n.Attach(ctx, amy.Owner, fence, notify)
 			return res, err
 		}},
-		{"a hold, asked for elsewhere", false, func(ctx context.Context, n *Node, _ fsm.Fence, notify func(fsm.Event)) (fsm.Result, error) {
+		{"a hold, asked for elsewhere", false, func(ctx context.Context, n *Node, _ schema.Fence, notify func(schema.Event)) (schema.Result, error) {
 			_, res, err := n.Acquire(ctx, amy, notify)
 			return res, err
 		}},
-		{"a wait, asked for elsewhere", true, func(ctx context.Context, n *Node, _ fsm.Fence, notify func(fsm.Event)) (fsm.Result, error) {
+		{"a wait, asked for elsewhere", true, func(ctx context.Context, n *Node, _ schema.Fence, notify func(schema.Event)) (schema.Result, error) {
 			_, res, err := n.Acquire(ctx, amy, notify)
 			return res, err
 		}},
@@ -395,31 +396,31 @@ func TestReturningNodeLeavesMovedClientsAlone(t *testing.T) {
 						first = s.start("agent")
 					}
 					if tt.held {
-						if _, res, err := s.leader().Acquire(ctx, fsm.Acquire{Owner: "bob", Locks: amy.Locks}, func(fsm.Event) {}); err != nil || res.Code != fsm.Granted {
+						if _, res, err := s.leader().Acquire(ctx, schema.Acquire{Owner: "bob", Locks: amy.Locks}, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 							t.Fatalf("bob: got %+v, %v; want granted", res, err)
 						}
 					}
-					var old, told []fsm.Event
-					_, res, err := first.Acquire(ctx, amy, func(e fsm.Event) { old = append(old, e) })
+					var old, told []schema.Event
+					_, res, err := first.Acquire(ctx, amy, func(e schema.Event) { old = append(old, e) })
 					if err != nil {
 						t.Fatal(err)
 					}
 					s.net.Isolate(first.cfg.Name + ":1")
 					time.Sleep(15 * time.Second) // until the cluster has given up the node
-					if moved, err := tt.move(ctx, s.leader(), res.Fence, func(e fsm.Event) { told = append(told, e) }); err != nil || moved.Code == fsm.NotHeld {
+					if moved, err := tt.move(ctx, s.leader(), res.Fence, func(e schema.Event) { told = append(told, e) }); err != nil || moved.Code == schema.NotHeld {
 						t.Fatalf("the request at the new node: got %+v, %v", moved, err)
 					}
 					s.net.Heal()
 					// Send a request, so that the node notices sooner that it was given up.
 					for err := errNoLeader; err != nil; time.Sleep(time.Millisecond) {
-						_, err = first.Submit(ctx, fsm.Release{Owner: "x", Locks: []string{"x"}})
+						_, err = first.Submit(ctx, schema.Release{Owner: "x", Locks: []string{"x"}})
 					}
 					time.Sleep(30 * time.Second)
 					synctest.Wait()
 					if len(told) > 0 {
 						t.Errorf("at the new node: got events %+v, want none", told)
 					}
-					if len(old) != 1 || old[0].Kind != fsm.EventSuperseded {
+					if len(old) != 1 || old[0].Kind != schema.EventSuperseded {
 						t.Errorf("at the old node: got events %+v, want one: superseded", old)
 					}
 				})

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -107,14 +107,14 @@ func (a *tappedAgent) count(sum *traffic) {
 }
 
 // request is that of a process on the agent's host.
-func (a *tappedAgent) request(pid int32, lock string) fsm.Acquire {
-	return fsm.Acquire{
+func (a *tappedAgent) request(pid int32, lock string) schema.Acquire {
+	return schema.Acquire{
 		Owner: fmt.Sprint(a.Name(), "_", pid), Locks: []string{lock}, Block: true, Autounlock: true,
-		Process: fsm.Process{Host: a.Name(), Boot: a.cfg.SimulatedBoot, PID: pid, Start: 1},
+		Process: schema.Process{Host: a.Name(), Boot: a.cfg.SimulatedBoot, PID: pid, Start: 1},
 	}
 }
 
-func (s *sim) mustAcquire(n *Node, a fsm.Acquire, want fsm.Code, notify func(fsm.Event)) {
+func (s *sim) mustAcquire(n *Node, a schema.Acquire, want schema.Code, notify func(schema.Event)) {
 	s.t.Helper()
 	_, res, err := n.Acquire(s.t.Context(), a, notify)
 	if err != nil || res.Code != want {
@@ -143,9 +143,9 @@ func electionTraffic(t *testing.T, holds int32, elect func(*sim)) (sum traffic) 
 		for _, a := range agents {
 			for i := range holds {
 				lock := fmt.Sprint(a.Name(), "/", i)
-				s.mustAcquire(a.Node, a.request(1+i, lock), fsm.Granted, func(fsm.Event) {})
+				s.mustAcquire(a.Node, a.request(1+i, lock), schema.Granted, func(schema.Event) {})
 				if i%10 == 0 {
-					s.mustAcquire(a.Node, a.request(1+holds+i, lock), fsm.Queued, func(fsm.Event) {})
+					s.mustAcquire(a.Node, a.request(1+holds+i, lock), schema.Queued, func(schema.Event) {})
 				}
 			}
 		}
@@ -204,16 +204,16 @@ func TestOnlyAnAgentThatHasMissedEventsCompares(t *testing.T) {
 				defer s.close()
 				old, deaf, other := s.leader(), s.startTapped(1), s.startTapped(2)
 				var granted atomic.Bool
-				s.mustAcquire(other.Node, other.request(1, "wanted"), fsm.Granted, func(fsm.Event) {})
-				s.mustAcquire(other.Node, other.request(2, "kept"), fsm.Granted, func(fsm.Event) {})
-				s.mustAcquire(deaf.Node, fsm.Acquire{Owner: "waiter", Locks: []string{"wanted"}, Block: true}, fsm.Queued,
-					func(e fsm.Event) { granted.Store(e.Kind == fsm.EventGranted) })
+				s.mustAcquire(other.Node, other.request(1, "wanted"), schema.Granted, func(schema.Event) {})
+				s.mustAcquire(other.Node, other.request(2, "kept"), schema.Granted, func(schema.Event) {})
+				s.mustAcquire(deaf.Node, schema.Acquire{Owner: "waiter", Locks: []string{"wanted"}, Block: true}, schema.Queued,
+					func(e schema.Event) { granted.Store(e.Kind == schema.EventGranted) })
 				time.Sleep(2 * time.Second)
 				other.count(new(traffic))
 
 				s.net.CutOneWay(s.addr(old.Name()), s.addr(deaf.Name()))
-				s.mustAcquire(old, deaf.request(3, "unheard"), fsm.Granted, func(fsm.Event) {})
-				if _, err := other.Submit(t.Context(), fsm.Release{Owner: "a2_1", Locks: []string{"wanted"}}); err != nil {
+				s.mustAcquire(old, deaf.request(3, "unheard"), schema.Granted, func(schema.Event) {})
+				if _, err := other.Submit(t.Context(), schema.Release{Owner: "a2_1", Locks: []string{"wanted"}}); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(100 * time.Millisecond)
@@ -282,7 +282,7 @@ func TestACommandIsNotRepeatedWhileANewLeaderBegins(t *testing.T) {
 		slow.Store(true)
 		s.net.Kill(s.addr(old.Name()))
 		s.net.Isolate(s.addr(old.Name()))
-		s.mustAcquire(a.Node, fsm.Acquire{Owner: "me", Locks: []string{"a"}}, fsm.Granted, func(fsm.Event) {})
+		s.mustAcquire(a.Node, schema.Acquire{Owner: "me", Locks: []string{"a"}}, schema.Granted, func(schema.Event) {})
 		var sum traffic
 		a.count(&sum)
 		// One copy may go to the old leader, and one may reach the new one in the moment of its election.
@@ -299,7 +299,7 @@ func TestAgentsLeaveADeadLeaderAloneDuringTheElection(t *testing.T) {
 		old := s.leader()
 		a := s.startTapped(1)
 		time.Sleep(2 * time.Second)
-		s.mustAcquire(a.Node, a.request(1, "before"), fsm.Granted, func(fsm.Event) {})
+		s.mustAcquire(a.Node, a.request(1, "before"), schema.Granted, func(schema.Event) {})
 		time.Sleep(2 * time.Second)
 		before, soon := a.dials.Load(), time.After(redialMax/2)
 		s.net.Kill(s.addr(old.Name()))
@@ -308,7 +308,7 @@ func TestAgentsLeaveADeadLeaderAloneDuringTheElection(t *testing.T) {
 			t.Errorf("the agent has dialled %d times in half a second", n)
 		}
 		s.crashServer(old)
-		s.mustAcquire(a.Node, a.request(2, "after"), fsm.Granted, func(fsm.Event) {})
+		s.mustAcquire(a.Node, a.request(2, "after"), schema.Granted, func(schema.Event) {})
 		s.start(old.Name())
 		time.Sleep(2 * redialMax)
 		if up, all := a.router.reachable(); up != all {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -22,11 +23,11 @@ type simWaiter struct {
 	node  *Node
 
 	mu     sync.Mutex
-	events []fsm.Event
+	events []schema.Event
 	told   chan struct{}
 }
 
-func (w *simWaiter) notify(e fsm.Event) {
+func (w *simWaiter) notify(e schema.Event) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events = append(w.events, e)
@@ -36,7 +37,7 @@ func (w *simWaiter) notify(e fsm.Event) {
 }
 
 // fence waits for the grant, and returns its fence.
-func (w *simWaiter) fence(ctx context.Context, t *testing.T) fsm.Fence {
+func (w *simWaiter) fence(ctx context.Context, t *testing.T) schema.Fence {
 	t.Helper()
 	select {
 	case <-w.told:
@@ -45,7 +46,7 @@ func (w *simWaiter) fence(ctx context.Context, t *testing.T) fsm.Fence {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.events) != 1 || w.events[0].Kind != fsm.EventGranted {
+	if len(w.events) != 1 || w.events[0].Kind != schema.EventGranted {
 		t.Fatalf("%s: got events %+v, want one grant", w.owner, w.events)
 	}
 	return w.events[0].Fence
@@ -65,7 +66,7 @@ func TestSimulatedFailovers(t *testing.T) {
 		defer s.close()
 		ctx, cancel := context.WithTimeout(context.Background(), 24*time.Hour)
 		defer cancel()
-		var last fsm.Fence
+		var last schema.Fence
 		for round := range rounds {
 			last = simRound(ctx, t, s, round, perNode, last)
 		}
@@ -74,11 +75,11 @@ func TestSimulatedFailovers(t *testing.T) {
 	t.Logf("%d rounds in %v", rounds, time.Since(began))
 }
 
-func simRound(ctx context.Context, t *testing.T, s *sim, round, perNode int, last fsm.Fence) fsm.Fence {
+func simRound(ctx context.Context, t *testing.T, s *sim, round, perNode int, last schema.Fence) schema.Fence {
 	old := s.leader()
 	holder := s.dial(ctx, old.Name(), fmt.Sprint("holder", round))
 	holder.send("LOCK\n")
-	rises := func(c *lineClient, fence fsm.Fence) {
+	rises := func(c *lineClient, fence schema.Fence) {
 		if fence <= last {
 			t.Fatalf("round %d: %s got fence %d, want more than %d", round, c.owner, fence, last)
 		}
@@ -109,7 +110,7 @@ func simRound(ctx context.Context, t *testing.T, s *sim, round, perNode int, las
 			t.Fatalf("round %d: no new leader", round)
 		}
 	}
-	s.table(ctx, leader, func(table fsm.Table) bool { return len(table.Away) == perNode })
+	s.table(ctx, leader, func(table schema.Table) bool { return len(table.Away) == perNode })
 	// The node of the holder is cut off. So the holder releases the lock at the new leader.
 	elsewhere := s.dial(ctx, leader.Name(), holder.owner)
 	cutOff := func(c *lineClient) bool { return c.node == old.Name() }
@@ -180,7 +181,7 @@ func TestSimulatedVoterCampaignsAfterAnotherLosesItsElection(t *testing.T) {
 		behind, ahead := others[0], others[1]
 		time.Sleep(10 * time.Second) // until every node is connected to every other
 		s.net.Cut(old.cfg.Name+":1", behind.cfg.Name+":1")
-		if _, err := ahead.Submit(t.Context(), fsm.Tick{}); err != nil {
+		if _, err := ahead.Submit(t.Context(), schema.Tick{}); err != nil {
 			t.Fatal(err)
 		}
 		s.net.Isolate(old.cfg.Name + ":1") // unlike Kill, this lets the test decide when each voter notices
@@ -283,14 +284,14 @@ func TestSimulatedCrashIsNoticedAtOnce(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			died := time.Now()
 			s.net.Kill(old.cfg.Name + ":1")
-			_, res, err := follower.Acquire(ctx, fsm.Acquire{Owner: owner, Locks: []string{"x"}}, func(fsm.Event) {})
-			if err != nil || res.Code != fsm.Granted {
+			_, res, err := follower.Acquire(ctx, schema.Acquire{Owner: owner, Locks: []string{"x"}}, func(schema.Event) {})
+			if err != nil || res.Code != schema.Granted {
 				t.Fatalf("round %d: got %+v, %v; want granted", round, res, err)
 			}
 			if took := time.Since(died); took > 500*time.Millisecond {
 				t.Errorf("round %d: %v from the crash to the next grant, want at most 500 ms", round, took)
 			}
-			if _, err := follower.Submit(ctx, fsm.Release{Owner: owner, Locks: []string{"x"}}); err != nil {
+			if _, err := follower.Submit(ctx, schema.Release{Owner: owner, Locks: []string{"x"}}); err != nil {
 				t.Fatalf("round %d: release: %v", round, err)
 			}
 			if err := old.Close(ctx); err != nil {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestWaiterKeepsItsPlaceWhileDisksAreFull stops the node of a waiter while all disks are nearly
@@ -19,20 +19,20 @@ func TestWaiterKeepsItsPlaceWhileDisksAreFull(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
 		lead := c.leader()
-		ask := func(n *Node, a fsm.Acquire, want fsm.Code) (fsm.Result, <-chan fsm.Event) {
+		ask := func(n *Node, a schema.Acquire, want schema.Code) (schema.Result, <-chan schema.Event) {
 			t.Helper()
-			told := make(chan fsm.Event, 4)
-			_, res, err := n.Acquire(ctx, a, func(e fsm.Event) { told <- e })
+			told := make(chan schema.Event, 4)
+			_, res, err := n.Acquire(ctx, a, func(e schema.Event) { told <- e })
 			if err != nil || res.Code != want {
 				t.Errorf("%+v: got %+v, %v; want %v", a, res, err, want)
 			}
 			return res, told
 		}
-		amy := fsm.Acquire{Owner: "amy", Locks: []string{"a"}, Block: true}
-		bob := fsm.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}
-		held, _ := ask(lead, amy, fsm.Granted)
-		first, _ := ask(c.nodes["agent1"], bob, fsm.Queued)
-		ask(lead, fsm.Acquire{Owner: "carl", Locks: []string{"a"}, Block: true}, fsm.Queued)
+		amy := schema.Acquire{Owner: "amy", Locks: []string{"a"}, Block: true}
+		bob := schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}
+		held, _ := ask(lead, amy, schema.Granted)
+		first, _ := ask(c.nodes["agent1"], bob, schema.Queued)
+		ask(lead, schema.Acquire{Owner: "carl", Locks: []string{"a"}, Block: true}, schema.Queued)
 		for _, n := range c.nodes {
 			if n.server != nil {
 				n.server.space.Set(0, true)
@@ -41,23 +41,23 @@ func TestWaiterKeepsItsPlaceWhileDisksAreFull(t *testing.T) {
 		time.Sleep(2 * raftstore.HandOverTime) // until the leader knows that no other server has space
 		c.kill("agent1")
 
-		again, told := ask(lead, bob, fsm.Queued)
+		again, told := ask(lead, bob, schema.Queued)
 		if again.Ticket != first.Ticket {
 			t.Errorf("got ticket %d, want %d as before", again.Ticket, first.Ticket)
 		}
-		if res, _ := ask(lead, amy, fsm.Granted); res.Fence != held.Fence {
+		if res, _ := ask(lead, amy, schema.Granted); res.Fence != held.Fence {
 			t.Errorf("got fence %d, want %d as before", res.Fence, held.Fence)
 		}
-		ask(lead, fsm.Acquire{Owner: "dan", Locks: []string{"a"}, Block: true}, fsm.Refused)
-		ask(lead, fsm.Acquire{Owner: "bob", Locks: []string{"a", "b"}, Block: true}, fsm.Refused)
-		ask(lead, fsm.Acquire{Owner: "bob", Locks: []string{"b"}}, fsm.Refused)
+		ask(lead, schema.Acquire{Owner: "dan", Locks: []string{"a"}, Block: true}, schema.Refused)
+		ask(lead, schema.Acquire{Owner: "bob", Locks: []string{"a", "b"}, Block: true}, schema.Refused)
+		ask(lead, schema.Acquire{Owner: "bob", Locks: []string{"b"}}, schema.Refused)
 
-		if res, err := lead.Submit(ctx, fsm.Release{Fence: held.Fence}); err != nil || res.Code != fsm.Done {
+		if res, err := lead.Submit(ctx, schema.Release{Fence: held.Fence}); err != nil || res.Code != schema.Done {
 			t.Fatalf("release: got %+v, %v; want done", res, err)
 		}
 		select {
 		case e := <-told:
-			if e.Kind != fsm.EventGranted {
+			if e.Kind != schema.EventGranted {
 				t.Errorf("got event %+v, want the grant", e)
 			}
 		case <-time.After(time.Minute):

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -47,7 +48,7 @@ func TestSimulatedShortLivedAgentsLeaveNothing(t *testing.T) {
 		killed := rounds(100)
 		for i := range killed {
 			h := l.agent(fmt.Sprint("killed", i))
-			_, err := h.Submit(t.Context(), fsm.Release{Owner: "o", Locks: []string{"a"}})
+			_, err := h.Submit(t.Context(), schema.Release{Owner: "o", Locks: []string{"a"}})
 			nodetest.Must(t, err)
 			for _, link := range h.router.allLinks() {
 				signal(link.restOver) // the follower learns the incarnation from a ping
@@ -183,8 +184,8 @@ func (h *lanHost) lockSteadily(seconds int) {
 	for i := range seconds {
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		_, res, err := h.Acquire(ctx, fsm.Acquire{Owner: "o", Locks: []string{fmt.Sprint("l", i)}}, func(fsm.Event) {})
-		if cancel(); err != nil || res.Code != fsm.Granted {
+		_, res, err := h.Acquire(ctx, schema.Acquire{Owner: "o", Locks: []string{fmt.Sprint("l", i)}}, func(schema.Event) {})
+		if cancel(); err != nil || res.Code != schema.Granted {
 			h.lan.t.Fatalf("request %d: got %+v, %v", i, res, err)
 		}
 	}
@@ -221,16 +222,16 @@ func TestSimulatedCopyOfARunningServerIsReported(t *testing.T) {
 
 func TestSimulatedRepeatedDeathReportIsWrittenOnce(t *testing.T) {
 	inLAN(t, 1, func(t *testing.T, l *lan) {
-		h, p := l.all[0], fsm.Process{Host: "far", PID: 7}
-		_, res, err := h.Acquire(t.Context(), fsm.Acquire{Owner: "o", Locks: []string{"a"}, Autounlock: true, Process: p}, func(fsm.Event) {})
+		h, p := l.all[0], schema.Process{Host: "far", PID: 7}
+		_, res, err := h.Acquire(t.Context(), schema.Acquire{Owner: "o", Locks: []string{"a"}, Autounlock: true, Process: p}, func(schema.Event) {})
 		nodetest.Must(t, err)
 		before := h.server.raft.LastIndex()
 		for range 10 {
-			h.roster.gossip.NotifyMsg(mustJSON(fsm.ProcessGone{Process: p, Fences: []fsm.Fence{res.Fence}}))
+			h.roster.gossip.NotifyMsg(mustJSON(schema.ProcessGone{Process: p, Fences: []schema.Fence{res.Fence}}))
 			time.Sleep(200 * time.Millisecond)
 		}
 		cause, err := h.Ended(t.Context(), res.Fence)
-		if n := h.server.raft.LastIndex() - before; n != 1 || cause != fsm.CauseProcessGone {
+		if n := h.server.raft.LastIndex() - before; n != 1 || cause != schema.CauseProcessGone {
 			t.Errorf("got %d log entries and the cause %v, %v; want one entry that ends the hold", n, cause, err)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -34,7 +35,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 			s.configure = simAgent
 			n := s.start("agent")
 			time.Sleep(restInterval + 2*time.Second) // just after a ping, so the next one is far away
-			if _, err := s.leader().router.leading.Load().do(s.t.Context(), fsm.NodeGone{Node: n.pending.Incarnation()}); err != nil {
+			if _, err := s.leader().router.leading.Load().do(s.t.Context(), schema.NodeGone{Node: n.pending.Incarnation()}); err != nil {
 				s.t.Fatal(err)
 			}
 			return n
@@ -79,9 +80,9 @@ func simAgent(cfg *Config) {
 }
 
 // knows reports whether this server's table has an incarnation.
-func (n *Node) knows(inc fsm.Incarnation) (known bool) {
+func (n *Node) knows(inc schema.Incarnation) (known bool) {
 	n.server.replica.View(func(m *fsm.Machine) {
-		known = slices.ContainsFunc(m.Nodes(), func(node fsm.Node) bool { return node.Incarnation == inc })
+		known = slices.ContainsFunc(m.Nodes(), func(node schema.Node) bool { return node.Incarnation == inc })
 	})
 	return known
 }
@@ -119,16 +120,16 @@ func TestDeadNodesAreKeptForTheirWaiters(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		leader := s.leader()
-		var dead []fsm.Incarnation // the first has a waiter, the second has none
+		var dead []schema.Incarnation // the first has a waiter, the second has none
 		for id, n := range s.nodes {
 			if n == leader || len(dead) == 2 {
 				continue
 			}
-			simAcquire(ctx, t, leader, "holder", fsm.Granted)
+			simAcquire(ctx, t, leader, "holder", schema.Granted)
 			if len(dead) == 0 {
-				simAcquire(ctx, t, n, "waiter", fsm.Queued)
+				simAcquire(ctx, t, n, "waiter", schema.Queued)
 			}
-			s.table(ctx, leader, func(fsm.Table) bool { return n.pending.Incarnation() != 0 && leader.knows(n.pending.Incarnation()) })
+			s.table(ctx, leader, func(schema.Table) bool { return n.pending.Incarnation() != 0 && leader.knows(n.pending.Incarnation()) })
 			dead = append(dead, n.pending.Incarnation())
 			s.net.Isolate(id + ":1")
 		}
@@ -168,7 +169,7 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 			t.Fatalf("the agent rests: %v, want true; got incarnation %d, then %d", rests(), inc, agent.pending.Incarnation())
 		}
 		began := time.Now()
-		simAcquire(ctx, t, agent, "ann", fsm.Granted)
+		simAcquire(ctx, t, agent, "ann", schema.Granted)
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("the first lock took %v, want at most 1 s", took)
 		}
@@ -176,7 +177,7 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 		if rests() {
 			t.Error("the agent rests although its client holds a lock")
 		}
-		if _, err := agent.Submit(ctx, fsm.Release{Owner: "ann", Locks: []string{"x"}}); err != nil {
+		if _, err := agent.Submit(ctx, schema.Release{Owner: "ann", Locks: []string{"x"}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -185,7 +186,7 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 		}
 		s.net.Isolate(leader.Name() + ":1")
 		began = time.Now()
-		simAcquire(ctx, t, agent, "bob", fsm.Granted)
+		simAcquire(ctx, t, agent, "bob", schema.Granted)
 		if took := time.Since(began); took > 10*time.Second {
 			t.Errorf("after the loss of the leader, a lock took %v, want at most 10 s", took)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // lagSim has three servers and an agent. Pings and heartbeats always pass, but entries and snapshots can be held up.
@@ -85,7 +85,7 @@ func (s *lagSim) grant() error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 8*time.Second)
 	defer cancel()
 	s.locks++
-	_, _, err := s.nodes["a"].Acquire(ctx, fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint(s.locks)}}, func(fsm.Event) {})
+	_, _, err := s.nodes["a"].Acquire(ctx, schema.Acquire{Owner: "ann", Locks: []string{fmt.Sprint(s.locks)}}, func(schema.Event) {})
 	return err
 }
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // countedWrites counts the writes to a connection.
@@ -49,7 +49,7 @@ func TestIdleLeaderIsQuietAndItsFollowersStayUpToDate(t *testing.T) {
 			time.Sleep(time.Second + time.Duration(round)*53*time.Millisecond) // at different points of the lull
 			submitted := make(chan error, 1)
 			go func() {
-				_, err := leader.Submit(t.Context(), fsm.Tick{})
+				_, err := leader.Submit(t.Context(), schema.Tick{})
 				submitted <- err
 			}()
 			time.Sleep(3 * commitTimeout)

@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/votes"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
@@ -222,7 +222,7 @@ func TestSimulatedRemovalIsCompleted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := lead.Submit(ctx, fsm.RemoveServer{ID: victim, Name: victim, Addr: c.addr(victim)}); err != nil {
+			if _, err := lead.Submit(ctx, schema.RemoveServer{ID: victim, Name: victim, Addr: c.addr(victim)}); err != nil {
 				t.Fatal(err)
 			}
 			if steps > 1 {
@@ -345,7 +345,7 @@ func TestSimulatedPromotionWaitsForTheLog(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		for i := range 50 {
 			owner := fmt.Sprint("o", i)
-			if _, err := lead.Submit(ctx, fsm.Acquire{Owner: owner, Locks: []string{owner}}); err != nil {
+			if _, err := lead.Submit(ctx, schema.Acquire{Owner: owner, Locks: []string{owner}}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -84,10 +84,10 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		term := newProposer(nil, 1, 0)
-		term.enqueue(fsm.Proposal{Command: fsm.Acquire{Locks: []string{"a"}, Extras: fsm.Extras{Once: 1, Age: 7}}}, nil)
+		term.enqueue(schema.Proposal{Command: schema.Acquire{Locks: []string{"a"}, Extras: schema.Extras{Once: 1, Age: 7}}}, nil)
 		time.Sleep(3 * time.Second)
-		e, err := fsm.DecodeEntry(term.entry(term.take(nil)))
-		if must(t, err); e.Proposals[0].Command.(fsm.Acquire).Age != 3007 {
+		e, err := schema.DecodeEntry(term.entry(term.take(nil)))
+		if must(t, err); e.Proposals[0].Command.(schema.Acquire).Age != 3007 {
 			t.Errorf("got %+v, want an age of 3007 ms", e)
 		}
 	})
@@ -95,23 +95,23 @@ func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
 
 // runOnce does what lockersh --once does. If its node dies, it asks another one.
 func (c *chaos) runOnce(host string, rng *rand.Rand, window time.Duration, job func()) {
-	a := fsm.Acquire{Owner: fmt.Sprint(host, "_", rng.Uint32()), ID: fsm.RequestID{1}, Locks: []string{"nightly"}, Block: true}
-	a.Once = fsm.Millis(window.Milliseconds())
-	var fence fsm.Fence
+	a := schema.Acquire{Owner: fmt.Sprint(host, "_", rng.Uint32()), ID: schema.RequestID{1}, Locks: []string{"nightly"}, Block: true}
+	a.Once = schema.Millis(window.Milliseconds())
+	var fence schema.Fence
 	for began := time.Now(); fence == 0; time.Sleep(20 * time.Millisecond) {
-		a.Turn, a.Age = a.Turn+1, fsm.Millis(time.Since(began).Milliseconds())
-		n, events := c.pick(rng), make(chan fsm.Event, 4)
-		claim, res, err := n.Acquire(context.Background(), a, func(e fsm.Event) { events <- e })
-		if err == nil && res.Code == fsm.Queued {
+		a.Turn, a.Age = a.Turn+1, schema.Millis(time.Since(began).Milliseconds())
+		n, events := c.pick(rng), make(chan schema.Event, 4)
+		claim, res, err := n.Acquire(context.Background(), a, func(e schema.Event) { events <- e })
+		if err == nil && res.Code == schema.Queued {
 			select {
 			case e := <-events:
-				if res.Fence = e.Fence; e.Cause == fsm.CauseSkipped {
-					res.Code = fsm.Skipped
+				if res.Fence = e.Fence; e.Cause == schema.CauseSkipped {
+					res.Code = schema.Skipped
 				}
 			case <-n.dead:
 			}
 		}
-		if err == nil && res.Code == fsm.Skipped {
+		if err == nil && res.Code == schema.Skipped {
 			return
 		}
 		claim.Forget()
@@ -119,7 +119,7 @@ func (c *chaos) runOnce(host string, rng *rand.Rand, window time.Duration, job f
 	}
 	job()
 	for {
-		if _, err := c.pick(rng).Submit(context.Background(), fsm.Release{Owner: a.Owner, Fence: fence, Exit: fsm.Exited(0)}); err == nil {
+		if _, err := c.pick(rng).Submit(context.Background(), schema.Release{Owner: a.Owner, Fence: fence, Exit: schema.Exited(0)}); err == nil {
 			return
 		}
 		time.Sleep(20 * time.Millisecond)

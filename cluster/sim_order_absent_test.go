@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestOrderForAllNodesNeedsEveryNode requests an order for all nodes while a server is down.
@@ -39,7 +40,7 @@ func TestOrderForAllNodesNeedsEveryNode(t *testing.T) {
 		s.start(down.Name())
 		s.joined()
 		id := s.open(agent, freezeAll())
-		if o := s.reach(agent, id, fsm.OrderFrozen); len(o.Nodes) != 4 {
+		if o := s.reach(agent, id, schema.OrderFrozen); len(o.Nodes) != 4 {
 			t.Errorf("got %+v, want 4 nodes", o)
 		}
 		if _, err := leader.Thaw(t.Context(), api.ThawRequest{All: true}, "ann"); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
@@ -34,15 +35,15 @@ type orderChaos struct {
 
 	mu      sync.Mutex
 	dead    map[string]chan struct{} // by name: closed when the running node dies
-	history map[fsm.OrderID]*orderHistory
+	history map[schema.OrderID]*orderHistory
 	counts  map[string]int
 }
 
 // orderHistory has the time of each event of an order: the moment when the first of the
 // replicas reported the event.
 type orderHistory struct {
-	at   map[fsm.EventKind]time.Time
-	last *fsm.Order
+	at   map[schema.EventKind]time.Time
+	last *schema.Order
 }
 
 func newOrderChaos(t *testing.T, seed uint64) *orderChaos {
@@ -52,7 +53,7 @@ func newOrderChaos(t *testing.T, seed uint64) *orderChaos {
 			execs: make(map[string]*fakeExecutor),
 		},
 		rng:  rand.New(rand.NewPCG(seed, 7)),
-		dead: make(map[string]chan struct{}), history: make(map[fsm.OrderID]*orderHistory), counts: make(map[string]int),
+		dead: make(map[string]chan struct{}), history: make(map[schema.OrderID]*orderHistory), counts: make(map[string]int),
 	}
 	for i := range 3 {
 		id := fmt.Sprintf("n%d", i+1)
@@ -107,12 +108,12 @@ func (c *orderChaos) boot(id string, rng *rand.Rand) {
 }
 
 // learn records an event of an order.
-func (c *orderChaos) learn(e fsm.Event) {
+func (c *orderChaos) learn(e schema.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.history[e.Order.ID]
 	if s == nil {
-		s = &orderHistory{at: make(map[fsm.EventKind]time.Time)}
+		s = &orderHistory{at: make(map[schema.EventKind]time.Time)}
 		c.history[e.Order.ID] = s
 	}
 	if _, ok := s.at[e.Kind]; !ok {
@@ -243,8 +244,8 @@ func (c *orderChaos) give(rng *rand.Rand, who string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(1+rng.IntN(12))*time.Second)
 	defer cancel()
 	if rng.IntN(4) == 0 {
-		_, res, err := n.Acquire(ctx, fsm.Acquire{Owner: who, Locks: []string{who}}, func(fsm.Event) {})
-		if err == nil && res.Code == fsm.Granted {
+		_, res, err := n.Acquire(ctx, schema.Acquire{Owner: who, Locks: []string{who}}, func(schema.Event) {})
+		if err == nil && res.Code == schema.Granted {
 			r.Fence, r.ReleaseLock = uint64(res.Fence), true
 		}
 	}
@@ -274,7 +275,7 @@ func (c *orderChaos) give(rng *rand.Rand, who string) {
 func (c *orderChaos) releaseLock(rng *rand.Rand, who string) {
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		_, err := c.pick(rng).Submit(ctx, fsm.Release{Owner: who, Locks: []string{who}})
+		_, err := c.pick(rng).Submit(ctx, schema.Release{Owner: who, Locks: []string{who}})
 		cancel()
 		if err == nil {
 			return
@@ -323,10 +324,10 @@ func (c *orderChaos) settle() {
 func (c *orderChaos) check() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	prepared := make(map[fsm.OrderID]map[string]time.Time)
+	prepared := make(map[schema.OrderID]map[string]time.Time)
 	for _, x := range c.all {
 		for _, f := range x.freezes() {
-			id := fsm.OrderID(f.task.Order)
+			id := schema.OrderID(f.task.Order)
 			if prepared[id] == nil {
 				prepared[id] = make(map[string]time.Time)
 			}
@@ -342,12 +343,12 @@ func (c *orderChaos) check() {
 			seen[f.task.Order] = true
 			if !f.frozen.IsZero() {
 				c.counts["freezes"]++
-				c.checkFreeze(x.name, f, prepared[fsm.OrderID(f.task.Order)])
+				c.checkFreeze(x.name, f, prepared[schema.OrderID(f.task.Order)])
 			}
 		}
 	}
 	for id, s := range c.history {
-		if s.last.State != fsm.OrderClosed {
+		if s.last.State != schema.OrderClosed {
 			c.t.Errorf("order %d is %v, want closed", id, s.last.State)
 			continue
 		}
@@ -356,11 +357,11 @@ func (c *orderChaos) check() {
 }
 
 func (c *orderChaos) checkFreeze(node string, f fakeFreeze, prepared map[string]time.Time) {
-	s := c.history[fsm.OrderID(f.task.Order)]
+	s := c.history[schema.OrderID(f.task.Order)]
 	fail := func(format string, args ...any) {
 		c.t.Errorf("order %d at %s: %s; frozen %v, thawed %v (%s); %+v", f.task.Order, node, fmt.Sprintf(format, args...), f.frozen, f.thawed, f.cause, s.at)
 	}
-	allReady, ok := s.at[fsm.EventOrderFreezing]
+	allReady, ok := s.at[schema.EventOrderFreezing]
 	if !ok || f.frozen.Before(allReady) {
 		fail("it froze before all nodes were ready")
 	}
@@ -373,19 +374,19 @@ func (c *orderChaos) checkFreeze(node string, f fakeFreeze, prepared map[string]
 		fail("it never thawed")
 		return
 	}
-	ended := s.at[fsm.EventOrderEnded]
+	ended := s.at[schema.EventOrderEnded]
 	if f.thawed.After(ended) && f.thawed.Sub(ended) > chaosGrace+chaosSlack {
 		fail("it was still frozen %v after the end of the order", f.thawed.Sub(ended))
 	}
-	if at, ok := s.at[fsm.EventOrderFrozen]; ok && f.frozen.After(at) {
+	if at, ok := s.at[schema.EventOrderFrozen]; ok && f.frozen.After(at) {
 		fail("it froze after the order was reported as frozen")
 	}
-	part := s.last.Parts[slices.IndexFunc(s.last.Parts, func(p *fsm.OrderPart) bool { return p.Name == node })]
+	part := s.last.Parts[slices.IndexFunc(s.last.Parts, func(p *schema.OrderPart) bool { return p.Name == node })]
 	if f.thawed.Before(ended) {
 		switch {
 		case f.cause == "deadline" && f.thawed.Sub(f.frozen) >= f.task.Timeout:
 		case f.cause == "died":
-		case part.Cause == fsm.ThawQuorum || part.Cause == fsm.ThawGone:
+		case part.Cause == schema.ThawQuorum || part.Cause == schema.ThawGone:
 			c.counts["thawed disconnected"]++
 		default:
 			fail("it thawed %v before the end of the order, with cause %v", ended.Sub(f.thawed), part.Cause)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestOrderEndsWithItsRequester requests an attached order through a node that has no part in
@@ -27,11 +27,11 @@ func TestOrderEndsWithItsRequester(t *testing.T) {
 					by := map[string]*Node{"agent": s.nodes["agent1"], "follower": s.follower(), "leader": s.leader()}[role]
 					other := s.nodes["agent2"]
 					id := s.open(by, api.OrderRequest{Action: "freeze", Nodes: []string{"agent2"}, Attached: true, TimeoutMS: -1})
-					s.reach(other, id, fsm.OrderFrozen)
+					s.reach(other, id, schema.OrderFrozen)
 					// The requester follows its order.
 					following, stop := context.WithCancel(t.Context())
 					defer stop()
-					go func() { _, _ = by.FollowOrder(following, id, fsm.OrderFrozen.String()) }()
+					go func() { _, _ = by.FollowOrder(following, id, schema.OrderFrozen.String()) }()
 					time.Sleep(3 * time.Second)
 					if len(s.frozen()) != 1 {
 						t.Fatal("the order has ended without a reason")
@@ -57,10 +57,10 @@ func TestOrderEndsWithItsRequester(t *testing.T) {
 						// other node has thawed by itself, because it had no leader for too
 						// long. So the reason may differ.
 						s.net.Heal()
-						s.reach(other, id, fsm.OrderClosed)
+						s.reach(other, id, schema.OrderClosed)
 						return
 					}
-					s.closed(other, id, fsm.OrderRequester, want)
+					s.closed(other, id, schema.OrderRequester, want)
 					s.net.Heal()
 				})
 			})
@@ -81,7 +81,7 @@ func TestOrderEndsAtItsDeadline(t *testing.T) {
 		r.TimeoutMS = span.Milliseconds()
 		for _, nodesHaveTimers := range []bool{true, false} {
 			id := s.open(n, r)
-			s.reach(n, id, fsm.OrderFrozen)
+			s.reach(n, id, schema.OrderFrozen)
 			if !nodesHaveTimers {
 				for _, x := range s.execs {
 					x.mu.Lock()
@@ -91,7 +91,7 @@ func TestOrderEndsAtItsDeadline(t *testing.T) {
 					x.mu.Unlock()
 				}
 			}
-			o := s.closed(n, id, fsm.OrderDeadline, "its deadline has passed")
+			o := s.closed(n, id, schema.OrderDeadline, "its deadline has passed")
 			for name, x := range s.execs {
 				list := x.freezes()
 				f := list[len(list)-1]
@@ -105,12 +105,12 @@ func TestOrderEndsAtItsDeadline(t *testing.T) {
 		}
 		// One node never reports that it is ready.
 		release := s.execs["n2"].block("prepare")
-		s.closed(n, s.open(n, r), fsm.OrderFailed, "not ready within 60 s: n2")
+		s.closed(n, s.open(n, r), schema.OrderFailed, "not ready within 60 s: n2")
 		release()
 		// One node takes longer than WithinMS allows.
 		release = s.execs["n2"].block("freeze")
 		slow := api.OrderRequest{Action: "checkpoint", Nodes: []string{"n2"}, TimeoutMS: -1, WithinMS: 5000}
-		s.closed(n, s.open(n, slow), fsm.OrderFailed, "not done within 5 s: n2")
+		s.closed(n, s.open(n, slow), schema.OrderFailed, "not done within 5 s: n2")
 		release()
 	})
 }
@@ -124,8 +124,8 @@ func TestOrderEndsWithItsLock(t *testing.T) {
 		n := s.nodes["agent1"]
 		acquire := func(owner string) uint64 {
 			t.Helper()
-			_, res, err := n.Acquire(t.Context(), fsm.Acquire{Owner: owner, Locks: []string{"x"}, Block: true}, func(fsm.Event) {})
-			if err != nil || res.Code != fsm.Granted {
+			_, res, err := n.Acquire(t.Context(), schema.Acquire{Owner: owner, Locks: []string{"x"}, Block: true}, func(schema.Event) {})
+			if err != nil || res.Code != schema.Granted {
 				t.Fatalf("got %+v, %v; want granted", res, err)
 			}
 			return uint64(res.Fence)
@@ -133,27 +133,27 @@ func TestOrderEndsWithItsLock(t *testing.T) {
 		r := freezeAll()
 		r.Fence = acquire("ann")
 		id := s.open(n, r)
-		s.reach(n, id, fsm.OrderFrozen)
-		if _, err := n.Submit(t.Context(), fsm.Break{Locks: []string{"x"}, By: "root"}); err != nil {
+		s.reach(n, id, schema.OrderFrozen)
+		if _, err := n.Submit(t.Context(), schema.Break{Locks: []string{"x"}, By: "root"}); err != nil {
 			t.Fatal(err)
 		}
-		s.closed(n, id, fsm.OrderLock, fmt.Sprint("fence ", r.Fence))
+		s.closed(n, id, schema.OrderLock, fmt.Sprint("fence ", r.Fence))
 
 		r.Fence, r.ReleaseLock = acquire("bob"), true
 		release := s.execs["n3"].block("thaw")
 		id = s.open(n, r)
-		s.reach(n, id, fsm.OrderFrozen)
-		if _, err := n.Submit(t.Context(), fsm.OrderEnd{Order: fsm.OrderID(id), By: "bob", Reason: fsm.OrderThawed}); err != nil {
+		s.reach(n, id, schema.OrderFrozen)
+		if _, err := n.Submit(t.Context(), schema.OrderEnd{Order: schema.OrderID(id), By: "bob", Reason: schema.OrderThawed}); err != nil {
 			t.Fatal(err)
 		}
-		s.reach(n, id, fsm.OrderThawing)
+		s.reach(n, id, schema.OrderThawing)
 		time.Sleep(5 * time.Second)
-		if res, err := n.Status(t.Context(), "bob", []string{"x"}); err != nil || res.Code != fsm.Granted {
+		if res, err := n.Status(t.Context(), "bob", []string{"x"}); err != nil || res.Code != schema.Granted {
 			t.Errorf("while a node is frozen: got %+v, %v; want the lock granted", res, err)
 		}
 		release()
-		s.closed(n, id, fsm.OrderThawed, "bob")
-		if res, err := n.Status(t.Context(), "bob", []string{"x"}); err != nil || res.Code != fsm.Done {
+		s.closed(n, id, schema.OrderThawed, "bob")
+		if res, err := n.Status(t.Context(), "bob", []string{"x"}); err != nil || res.Code != schema.Done {
 			t.Errorf("after the order: got %+v, %v; want the lock free", res, err)
 		}
 	})
@@ -165,13 +165,13 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 	for _, tc := range []struct {
 		name, node string
 		stop       func(s *orderSim, n *Node)
-		want       fsm.OrderReason
+		want       schema.OrderReason
 	}{
-		{"server stops", "", (*orderSim).stop, fsm.OrderNodeLeft},
-		{"server dies", "", (*orderSim).kill, fsm.OrderNodeAway},
-		{"leader dies", "leader", (*orderSim).kill, fsm.OrderNodeAway},
-		{"agent is killed and restarted", "agent1", (*orderSim).restart, fsm.OrderNodeAway},
-		{"server is killed and restarted", "", (*orderSim).restart, fsm.OrderNodeAway},
+		{"server stops", "", (*orderSim).stop, schema.OrderNodeLeft},
+		{"server dies", "", (*orderSim).kill, schema.OrderNodeAway},
+		{"leader dies", "leader", (*orderSim).kill, schema.OrderNodeAway},
+		{"agent is killed and restarted", "agent1", (*orderSim).restart, schema.OrderNodeAway},
+		{"server is killed and restarted", "", (*orderSim).restart, schema.OrderNodeAway},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -186,7 +186,7 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 					n = s.follower()
 				}
 				id := s.open(by, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
-				s.reach(by, id, fsm.OrderFrozen)
+				s.reach(by, id, schema.OrderFrozen)
 				from := time.Now()
 				var stopping sync.WaitGroup
 				stopping.Go(func() { tc.stop(s, n) })
@@ -202,9 +202,9 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 					t.Errorf("thawed after %v, want at most %v", took, within)
 				}
 				stopping.Wait()
-				if tc.want == fsm.OrderNodeAway && s.nodes[n.Name()] == nil {
+				if tc.want == schema.OrderNodeAway && s.nodes[n.Name()] == nil {
 					// Nobody has reported that the dead node has thawed.
-					if o := s.reach(by, id, fsm.OrderThawing); !slices.Contains(o.Nodes, api.OrderNode{Node: n.Name(), State: "unknown", Text: "3 processes"}) {
+					if o := s.reach(by, id, schema.OrderThawing); !slices.Contains(o.Nodes, api.OrderNode{Node: n.Name(), State: "unknown", Text: "3 processes"}) {
 						t.Errorf("got %+v, want state unknown for %s", o, n.Name())
 					}
 				}
@@ -214,7 +214,7 @@ func TestOrderEndsWhenANodeStops(t *testing.T) {
 				r := freezeAll()
 				r.All, r.Nodes = false, slices.Sorted(maps.Keys(s.nodes))
 				id = s.open(by, r)
-				if o := s.reach(by, id, fsm.OrderFrozen); len(o.Nodes) != len(s.nodes) {
+				if o := s.reach(by, id, schema.OrderFrozen); len(o.Nodes) != len(s.nodes) {
 					t.Errorf("got %+v, want %d nodes", o, len(s.nodes))
 				}
 				if _, err := by.Thaw(t.Context(), api.ThawRequest{ID: id}, "ann"); err != nil {
@@ -260,9 +260,9 @@ func TestOrderSurvivesASnapshot(t *testing.T) {
 		}
 		s.net.Isolate(cut.self.addr)
 		id := s.open(leader, api.OrderRequest{Action: "freeze", Nodes: []string{"agent1"}, TimeoutMS: -1})
-		s.reach(leader, id, fsm.OrderFrozen)
+		s.reach(leader, id, schema.OrderFrozen)
 		for i := range 20 {
-			if _, err := leader.Submit(t.Context(), fsm.Release{Owner: fmt.Sprint(i), Locks: []string{"x"}}); err != nil {
+			if _, err := leader.Submit(t.Context(), schema.Release{Owner: fmt.Sprint(i), Locks: []string{"x"}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -271,7 +271,7 @@ func TestOrderSurvivesASnapshot(t *testing.T) {
 		}
 		s.net.Heal()
 		// The server knows the order from the snapshot.
-		s.reach(cut, id, fsm.OrderFrozen)
+		s.reach(cut, id, schema.OrderFrozen)
 		s.until("the transfer of leadership", func() bool {
 			_, err := leader.Transfer(t.Context(), cut.Name())
 			return err == nil
@@ -284,7 +284,7 @@ func TestOrderSurvivesASnapshot(t *testing.T) {
 		if _, err := leader.Thaw(t.Context(), api.ThawRequest{ID: id}, "ann"); err != nil {
 			t.Fatal(err)
 		}
-		s.closed(cut, id, fsm.OrderThawed, "ann")
+		s.closed(cut, id, schema.OrderThawed, "ann")
 	})
 }
 
@@ -296,7 +296,7 @@ func TestIdleOrdersWriteNoLogEntries(t *testing.T) {
 		defer s.close()
 		n := s.leader()
 		id := s.open(n, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
-		s.reach(n, id, fsm.OrderFrozen)
+		s.reach(n, id, schema.OrderFrozen)
 		index := n.server.replica.AppliedIndex()
 		time.Sleep(10 * time.Second)
 		if now := n.server.replica.AppliedIndex(); now != index {
@@ -328,7 +328,7 @@ func TestOrderLeaseIsRenewedWhileConnected(t *testing.T) {
 				n := map[string]*Node{"agent": s.nodes["agent1"], "leader": s.leader()}[role]
 				x, grace := s.execs[n.Name()], n.cfg.OrderGrace
 				id := s.open(s.follower(), api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
-				s.reach(s.follower(), id, fsm.OrderFrozen)
+				s.reach(s.follower(), id, schema.OrderFrozen)
 				for range 10 {
 					time.Sleep(grace)
 					f := x.freezes()[0]
@@ -349,7 +349,7 @@ func TestOrderLeaseIsRenewedWhileConnected(t *testing.T) {
 				}
 				release()
 				s.net.Heal()
-				o := s.reach(s.nodes["agent1"], id, fsm.OrderClosed)
+				o := s.reach(s.nodes["agent1"], id, schema.OrderClosed)
 				for _, p := range o.Nodes {
 					if p.Node == n.Name() && p.Cause != "quorum" && p.Cause != "gone" {
 						t.Errorf("got %+v, want cause quorum or gone", p)

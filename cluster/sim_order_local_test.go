@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestOrderEndsWhenANodeThawsByItself has the executor of one node end its freeze, with
@@ -12,14 +12,14 @@ import (
 func TestOrderEndsWhenANodeThawsByItself(t *testing.T) {
 	for _, tc := range []struct {
 		cause  string
-		reason fsm.OrderReason
+		reason schema.OrderReason
 		text   string
-		want   fsm.ThawCause
+		want   schema.ThawCause
 	}{
-		{"local", fsm.OrderFailed, "node agent1: it was thawed on the host itself", fsm.ThawLocal},
-		{"guard", fsm.OrderFailed, "node agent1: what guards the freeze was lost", fsm.ThawGuard},
-		{"failed", fsm.OrderFailed, "node agent1: what guards the freeze was lost", fsm.ThawGuard},
-		{"deadline", fsm.OrderDeadline, "node agent1", fsm.ThawDeadline},
+		{"local", schema.OrderFailed, "node agent1: it was thawed on the host itself", schema.ThawLocal},
+		{"guard", schema.OrderFailed, "node agent1: what guards the freeze was lost", schema.ThawGuard},
+		{"failed", schema.OrderFailed, "node agent1: what guards the freeze was lost", schema.ThawGuard},
+		{"deadline", schema.OrderDeadline, "node agent1", schema.ThawDeadline},
 	} {
 		t.Run(tc.cause, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestOrderEndsWhenANodeThawsByItself(t *testing.T) {
 					return cause
 				}
 				id := s.open(n, freezeAll())
-				s.reach(n, id, fsm.OrderFrozen)
+				s.reach(n, id, schema.OrderFrozen)
 				x.mu.Lock()
 				f := x.parts[0]
 				x.mu.Unlock()

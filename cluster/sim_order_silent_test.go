@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // oneWay breaks connections in one direction, which pipenet cannot do. After cut(a, b), the
@@ -65,7 +65,7 @@ func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 		defer s.close()
 		leader, cut := s.leader(), s.follower()
 		id := s.open(leader, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
-		s.reach(leader, id, fsm.OrderFrozen)
+		s.reach(leader, id, schema.OrderFrozen)
 		time.Sleep(10 * time.Second) // connected nodes must stay frozen
 		if got := s.frozen(); len(got) != 4 {
 			t.Fatalf("got frozen nodes %v, want all 4", got)
@@ -81,7 +81,7 @@ func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 			t.Errorf("all thawed after %v, want at most %v", took, 3*leader.cfg.OrderGrace+2*nodeCheckEvery)
 		}
 		w.heal()
-		o := s.closed(leader, id, fsm.OrderNodeAway, fmt.Sprintf("node %s is disconnected", cut.Name()))
+		o := s.closed(leader, id, schema.OrderNodeAway, fmt.Sprintf("node %s is disconnected", cut.Name()))
 		for _, p := range o.Nodes {
 			if p.Node == cut.Name() && p.Cause != "quorum" {
 				t.Errorf("got %+v, want cause quorum", p)
@@ -103,7 +103,7 @@ func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 				defer s.close()
 				old, n, agent := s.leader(), s.follower(), s.nodes["agent1"]
 				id := s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{n.Name(), "agent1"}, TimeoutMS: -1})
-				s.reach(n, id, fsm.OrderFrozen)
+				s.reach(n, id, schema.OrderFrozen)
 				inc := agent.pending.Incarnation()
 				for _, f := range s.nodes {
 					if f != old && !f.cfg.Agent {
@@ -124,25 +124,25 @@ func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 						t.Errorf("all thawed after %v, want at most %v", took, 2*n.cfg.OrderGrace)
 					}
 					w.heal()
-					s.closed(n, id, fsm.OrderNodeAway, "node agent1 is disconnected")
+					s.closed(n, id, schema.OrderNodeAway, "node agent1 is disconnected")
 					return
 				}
 				w.heal()
 				time.Sleep(2 * n.cfg.OrderGrace)
-				if o := s.reach(n, id, fsm.OrderFrozen); len(s.frozen()) != 2 {
+				if o := s.reach(n, id, schema.OrderFrozen); len(s.frozen()) != 2 {
 					t.Errorf("got frozen nodes %v, want 2; %+v", s.frozen(), o)
 				}
 				if _, err := n.Thaw(t.Context(), api.ThawRequest{ID: id}, "ann"); err != nil {
 					t.Fatal(err)
 				}
-				s.closed(n, id, fsm.OrderThawed, "ann")
+				s.closed(n, id, schema.OrderThawed, "ann")
 			})
 		})
 	}
 }
 
 // isConnected reports whether a node is connected to this server.
-func (ps *peers) isConnected(inc fsm.Incarnation) bool {
+func (ps *peers) isConnected(inc schema.Incarnation) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.byIncarnation[inc] != nil

@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
@@ -66,7 +67,7 @@ func newOrderSimWith(t *testing.T, servers, agents int, configure func(*Config))
 func (s *orderSim) joined() {
 	s.t.Helper()
 	s.until("all nodes to be connected", func() bool {
-		here := make(map[fsm.Incarnation]bool)
+		here := make(map[schema.Incarnation]bool)
 		for _, n := range s.nodes {
 			here[n.pending.Incarnation()] = true
 		}
@@ -107,7 +108,7 @@ func (s *orderSim) open(n *Node, r api.OrderRequest) uint64 {
 }
 
 // reach waits until an order is in a state.
-func (s *orderSim) reach(n *Node, id uint64, state fsm.OrderState) api.OrderInfo {
+func (s *orderSim) reach(n *Node, id uint64, state schema.OrderState) api.OrderInfo {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -122,9 +123,9 @@ func (s *orderSim) reach(n *Node, id uint64, state fsm.OrderState) api.OrderInfo
 }
 
 // closed waits until an order is closed. It checks the reason, and that no node is frozen.
-func (s *orderSim) closed(n *Node, id uint64, reason fsm.OrderReason, text string) api.OrderInfo {
+func (s *orderSim) closed(n *Node, id uint64, reason schema.OrderReason, text string) api.OrderInfo {
 	s.t.Helper()
-	o := s.reach(n, id, fsm.OrderClosed)
+	o := s.reach(n, id, schema.OrderClosed)
 	if o.Reason != reason.String() || !strings.Contains(o.ReasonText, text) {
 		s.t.Errorf("order %d is closed: got reason %q, %s; want %v, %q", id, o.Reason, o.ReasonText, reason, text)
 	}
@@ -199,7 +200,7 @@ func TestOrderFreezesAll(t *testing.T) {
 		for i, via := range []string{"n1", "n2", "n3", "agent1"} {
 			n := s.nodes[via]
 			id := s.open(n, freezeAll())
-			o := s.reach(n, id, fsm.OrderFrozen)
+			o := s.reach(n, id, schema.OrderFrozen)
 			if len(o.Nodes) != 4 || o.By != "root@test" || o.TimeoutMS != 60_000 || o.SpreadMS > 100 {
 				t.Errorf("got %+v, want 4 nodes, frozen within 100 ms of each other", o)
 			}
@@ -223,7 +224,7 @@ func TestOrderFreezesAll(t *testing.T) {
 			if err != nil || len(list) != 1 || list[0].State != "closed" || list[0].ReasonText != "thawed by ann@test" {
 				t.Errorf("thaw: got %+v, %v; want 1 order, thawed by ann@test", list, err)
 			}
-			s.closed(n, id, fsm.OrderThawed, "ann@test")
+			s.closed(n, id, schema.OrderThawed, "ann@test")
 		}
 		open, err := s.nodes["agent1"].Orders(t.Context(), false)
 		closed, err2 := s.nodes["n1"].Orders(t.Context(), true)
@@ -241,7 +242,7 @@ func TestOrderIsAllOrNothing(t *testing.T) {
 		defer s.close()
 		x, n := s.execs["agent1"], s.nodes["n1"]
 		x.prepareErr = errors.New("no process\n4711")
-		s.closed(n, s.open(n, freezeAll()), fsm.OrderFailed, "node agent1: no process 4711")
+		s.closed(n, s.open(n, freezeAll()), schema.OrderFailed, "node agent1: no process 4711")
 		for name, x := range s.execs {
 			for _, f := range x.freezes() {
 				if !f.frozen.IsZero() {
@@ -250,10 +251,10 @@ func TestOrderIsAllOrNothing(t *testing.T) {
 			}
 		}
 		x.prepareErr, x.freezeErr = nil, errors.New("process 12 cannot be stopped")
-		s.closed(n, s.open(n, freezeAll()), fsm.OrderFailed, "node agent1: process 12 cannot be stopped")
+		s.closed(n, s.open(n, freezeAll()), schema.OrderFailed, "node agent1: process 12 cannot be stopped")
 		x.freezeErr = nil
 		s.nodes["n2"].orders.Executor = nil
-		s.closed(n, s.open(n, freezeAll()), fsm.OrderFailed, "node n2: executors are off on n2: start lockerd there with --executors, as root; lockctl init --executors writes the files for that")
+		s.closed(n, s.open(n, freezeAll()), schema.OrderFailed, "node n2: executors are off on n2: start lockerd there with --executors, as root; lockctl init --executors writes the files for that")
 		s.nodes["n2"].orders.Executor = s.execs["n2"]
 
 		var no adminhttp.Refusal
@@ -263,7 +264,7 @@ func TestOrderIsAllOrNothing(t *testing.T) {
 			{Action: "freeze"},
 			{Nodes: []string{"n1"}},
 			{Action: "freeze", Nodes: []string{"n1"}, Fence: 99},
-			{Action: "freeze", Nodes: []string{"n1"}, Spec: []byte(strings.Repeat(" ", fsm.MaxOrderSpec+1))},
+			{Action: "freeze", Nodes: []string{"n1"}, Spec: []byte(strings.Repeat(" ", schema.MaxOrderSpec+1))},
 			{Action: "freeze", Nodes: []string{"n1"}, TimeoutMS: 1 << 60},
 		} {
 			if id, err := n.OpenOrder(t.Context(), r, "root@test"); !errors.As(err, &no) {
@@ -277,7 +278,7 @@ func TestOrderIsAllOrNothing(t *testing.T) {
 			t.Errorf("thaw with the wrong action: got %v, want a refusal", err)
 		}
 		id := s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{"n3"}, TimeoutMS: -1})
-		if o := s.reach(n, id, fsm.OrderFrozen); o.TimeoutMS != -1 || o.DeadlineMS != 0 || o.LeftMS != nil || len(s.frozen()) != 1 {
+		if o := s.reach(n, id, schema.OrderFrozen); o.TimeoutMS != -1 || o.DeadlineMS != 0 || o.LeftMS != nil || len(s.frozen()) != 1 {
 			t.Errorf("got %+v and frozen nodes %v, want no deadline and 1 node", o, s.frozen())
 		}
 		for _, r := range []api.ThawRequest{{Node: "n1"}, {All: true, Action: "fsfreeze"}} {
@@ -289,7 +290,7 @@ func TestOrderIsAllOrNothing(t *testing.T) {
 		if list, err := n.Thaw(t.Context(), api.ThawRequest{Node: "n3", Action: "freeze"}, "root@test"); err != nil || len(list) != 1 {
 			t.Errorf("thaw: got %+v, %v; want 1 order", list, err)
 		}
-		s.closed(n, id, fsm.OrderThawed, "")
+		s.closed(n, id, schema.OrderThawed, "")
 	})
 }
 
@@ -309,7 +310,7 @@ func TestOrderEndsWhenANodeIsCutOff(t *testing.T) {
 					}
 				}
 				id := s.open(other, api.OrderRequest{Action: "freeze", All: true, TimeoutMS: -1})
-				s.reach(other, id, fsm.OrderFrozen)
+				s.reach(other, id, schema.OrderFrozen)
 				time.Sleep(4 * time.Second) // the order must not end before a node is cut off
 				if got := s.frozen(); len(got) != 4 {
 					t.Fatalf("got frozen nodes %v, want all 4", got)
@@ -325,7 +326,7 @@ func TestOrderEndsWhenANodeIsCutOff(t *testing.T) {
 					t.Errorf("all thawed after %v, want at most %v", took, peerSilence+3*time.Second)
 				}
 				s.net.Heal()
-				o := s.reach(other, id, fsm.OrderClosed)
+				o := s.reach(other, id, schema.OrderClosed)
 				if o.Reason != "node away" && o.Reason != "quorum" {
 					t.Errorf("got %+v, want reason node away or quorum", o)
 				}
@@ -347,9 +348,9 @@ func TestOrderEndsWhenANodeIsCutOff(t *testing.T) {
 // include the leader, and all nodes that it includes stay alive. So the order goes on.
 func TestOrderSurvivesALeaderChange(t *testing.T) {
 	testenv.Slow(t)
-	for fault, phases := range map[string][]fsm.OrderState{
-		"crash":    {fsm.OrderPreparing, fsm.OrderFreezing, fsm.OrderFrozen, fsm.OrderThawing},
-		"transfer": {fsm.OrderFreezing},
+	for fault, phases := range map[string][]schema.OrderState{
+		"crash":    {schema.OrderPreparing, schema.OrderFreezing, schema.OrderFrozen, schema.OrderThawing},
+		"transfer": {schema.OrderFreezing},
 	} {
 		for _, phase := range phases {
 			t.Run(fmt.Sprintf("%s while %v", fault, phase), func(t *testing.T) {
@@ -378,19 +379,19 @@ func attempts(t *testing.T) int {
 	return n
 }
 
-func survivesLeader(t *testing.T, fault string, phase fsm.OrderState) {
+func survivesLeader(t *testing.T, fault string, phase schema.OrderState) {
 	t.Helper()
 	s := newOrderSim(t, 3, 1)
 	defer s.close()
 	time.Sleep(2 * pingInterval) // until every server, and not only the leader, is connected to every node
 	leader, n := s.leader(), s.follower()
 	x := s.execs["agent1"]
-	step := map[fsm.OrderState]string{fsm.OrderPreparing: "prepare", fsm.OrderFreezing: "freeze", fsm.OrderThawing: "thaw"}[phase]
+	step := map[schema.OrderState]string{schema.OrderPreparing: "prepare", schema.OrderFreezing: "freeze", schema.OrderThawing: "thaw"}[phase]
 	release := x.block(step)
 	id := s.open(n, api.OrderRequest{Action: "freeze", Nodes: []string{n.Name(), "agent1"}})
-	if phase == fsm.OrderThawing {
-		s.reach(n, id, fsm.OrderFrozen)
-		if _, err := n.Submit(t.Context(), fsm.OrderEnd{Order: fsm.OrderID(id), By: "ann", Reason: fsm.OrderThawed}); err != nil {
+	if phase == schema.OrderThawing {
+		s.reach(n, id, schema.OrderFrozen)
+		if _, err := n.Submit(t.Context(), schema.OrderEnd{Order: schema.OrderID(id), By: "ann", Reason: schema.OrderThawed}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -406,13 +407,13 @@ func survivesLeader(t *testing.T, fault string, phase fsm.OrderState) {
 	s.leader()
 	time.Sleep(time.Second) // until all nodes are connected to the new leader
 	o, err := n.FollowOrder(t.Context(), id, "")
-	for err == nil && view.State(o.State) < fsm.OrderFrozen {
+	for err == nil && view.State(o.State) < schema.OrderFrozen {
 		o, err = n.FollowOrder(t.Context(), id, o.State)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if phase < fsm.OrderThawing {
+	if phase < schema.OrderThawing {
 		if got := s.frozen(); o.State != "frozen" || len(got) != 2 {
 			t.Fatalf("got frozen nodes %v, want 2; %+v", got, o)
 		}
@@ -420,5 +421,5 @@ func survivesLeader(t *testing.T, fault string, phase fsm.OrderState) {
 			t.Fatal(err)
 		}
 	}
-	s.closed(n, id, fsm.OrderThawed, "ann")
+	s.closed(n, id, schema.OrderThawed, "ann")
 }

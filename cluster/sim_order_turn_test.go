@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestOrdersArePreparedInTurn opens two orders for the same processes. One node is slow to
@@ -34,16 +34,16 @@ func TestOrdersArePreparedInTurn(t *testing.T) {
 		}
 		time.Sleep(time.Second) // until all nodes wait
 		slow()
-		s.reach(n, first, fsm.OrderFrozen)
+		s.reach(n, first, schema.OrderFrozen)
 		last()
-		if o := s.reach(n, second, fsm.OrderClosed); o.Reason != "failed" {
+		if o := s.reach(n, second, schema.OrderClosed); o.Reason != "failed" {
 			t.Errorf("got %+v, want it failed", o)
 		}
-		s.reach(n, first, fsm.OrderFrozen)
+		s.reach(n, first, schema.OrderFrozen)
 		if _, err := n.Thaw(t.Context(), api.ThawRequest{ID: first}, "ann"); err != nil {
 			t.Fatal(err)
 		}
-		s.closed(n, first, fsm.OrderThawed, "ann")
+		s.closed(n, first, schema.OrderThawed, "ann")
 	})
 }
 
@@ -58,12 +58,12 @@ func TestDetachedOrderSurvivesItsNode(t *testing.T) {
 		id := s.open(by, api.OrderRequest{Action: "freeze", Nodes: []string{"agent1"}, TimeoutMS: 10_000})
 		s.kill(by)
 		release()
-		s.reach(n, id, fsm.OrderFrozen)
+		s.reach(n, id, schema.OrderFrozen)
 		time.Sleep(5 * time.Second)
 		if len(s.frozen()) != 1 {
 			t.Error("the order has ended before its deadline")
 		}
-		s.closed(n, id, fsm.OrderDeadline, "its deadline has passed")
+		s.closed(n, id, schema.OrderDeadline, "its deadline has passed")
 	})
 }
 
@@ -87,16 +87,16 @@ func TestOrdersFreezeInTurn(t *testing.T) {
 		}
 		time.Sleep(time.Second) // until all nodes wait
 		slow()
-		s.reach(n, first, fsm.OrderFrozen)
+		s.reach(n, first, schema.OrderFrozen)
 		other()
-		if o := s.reach(n, second, fsm.OrderClosed); o.Reason != "failed" {
+		if o := s.reach(n, second, schema.OrderClosed); o.Reason != "failed" {
 			t.Errorf("got %+v, want it failed", o)
 		}
-		s.reach(n, first, fsm.OrderFrozen)
+		s.reach(n, first, schema.OrderFrozen)
 		if _, err := n.Thaw(t.Context(), api.ThawRequest{ID: first}, "ann"); err != nil {
 			t.Fatal(err)
 		}
-		s.closed(n, first, fsm.OrderThawed, "ann")
+		s.closed(n, first, schema.OrderThawed, "ann")
 	})
 }
 
@@ -233,14 +233,14 @@ func TestMissedOrderIsToldFirst(t *testing.T) {
 		s.until("the agent to come back", func() bool { return connection() != old && connection() != nil })
 		last := s.execs[leader.Name()].block("prepare 2") // so that only the agent can refuse the second order
 		second := s.open(leader, r)
-		s.reach(leader, first, fsm.OrderFrozen)
+		s.reach(leader, first, schema.OrderFrozen)
 		last()
-		if o := s.reach(leader, second, fsm.OrderClosed); o.Reason != "failed" {
+		if o := s.reach(leader, second, schema.OrderClosed); o.Reason != "failed" {
 			t.Errorf("got %+v, want it failed", o)
 		}
 		if _, err := leader.Thaw(t.Context(), api.ThawRequest{ID: first}, "ann"); err != nil {
 			t.Fatal(err)
 		}
-		s.closed(leader, first, fsm.OrderThawed, "ann")
+		s.closed(leader, first, schema.OrderThawed, "ann")
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
@@ -95,13 +95,13 @@ func TestSimulatedOverloadOnlyDelaysNewRequests(t *testing.T) {
 
 		began, term, lost := time.Now(), lead.server.raft.CurrentTerm(), lead.server.peers.lost()
 		var asking sync.WaitGroup
-		var fences [agents][burst]fsm.Fence
+		var fences [agents][burst]schema.Fence
 		for k := range burst {
 			for i, host := range hosts {
 				asking.Go(func() {
-					a := fsm.Acquire{Owner: "cron", Locks: []string{fmt.Sprintf("%d-%01000d", i, k)}}
-					_, res, err := host.Acquire(t.Context(), a, func(fsm.Event) {})
-					if err != nil || res.Code != fsm.Granted {
+					a := schema.Acquire{Owner: "cron", Locks: []string{fmt.Sprintf("%d-%01000d", i, k)}}
+					_, res, err := host.Acquire(t.Context(), a, func(schema.Event) {})
+					if err != nil || res.Code != schema.Granted {
 						t.Errorf("request %d of host %d: got %v and %v", k, i, res.Code, err)
 					}
 					fences[i][k] = res.Fence
@@ -180,7 +180,9 @@ func TestSimulatedCommandsShareOneQuestionAfterAConnect(t *testing.T) {
 		agent := s.start("a")
 		var jobs sync.WaitGroup
 		for range 100 {
-			jobs.Go(func() { _, _ = agent.Submit(t.Context(), fsm.Renew{Owner: "job", Fence: 1, Pin: fsm.Pin{Turn: 1}}) })
+			jobs.Go(func() {
+				_, _ = agent.Submit(t.Context(), schema.Renew{Owner: "job", Fence: 1, Pin: schema.Pin{Turn: 1}})
+			})
 		}
 		jobs.Wait()
 		if asks.Load() != 1 {

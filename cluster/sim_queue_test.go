@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestSimulatedAgesIncludeIdleTimeAndOutages(t *testing.T) {
@@ -15,11 +15,11 @@ func TestSimulatedAgesIncludeIdleTimeAndOutages(t *testing.T) {
 		c := newChaos(t, 1, 3, 0)
 		defer c.close()
 		old := c.leader().Name()
-		for c.leader().server.format() < fsm.FormatQueues {
+		for c.leader().server.format() < schema.FormatQueues {
 			time.Sleep(time.Second)
 		}
 		take := func(owner string) { // for no node, so that the waiter outlives all of them
-			_, err := c.leader().router.leading.Load().do(t.Context(), fsm.Acquire{Owner: owner, Locks: []string{"x"}, Block: true})
+			_, err := c.leader().router.leading.Load().do(t.Context(), schema.Acquire{Owner: owner, Locks: []string{"x"}, Block: true})
 			must(t, err)
 		}
 		take("holder")
@@ -57,10 +57,10 @@ func TestSimulatedCycleThatAPriorityClosesIsReported(t *testing.T) {
 			s.serveClients()
 			s.grow(3)
 			n, ctx := s.leader(), context.Background()
-			for n.server.format() < fsm.FormatQueues {
+			for n.server.format() < schema.FormatQueues {
 				time.Sleep(time.Second)
 			}
-			submit := func(c fsm.Command) {
+			submit := func(c schema.Command) {
 				_, err := n.Submit(ctx, c)
 				must(t, err)
 			}
@@ -72,14 +72,14 @@ func TestSimulatedCycleThatAPriorityClosesIsReported(t *testing.T) {
 				return slices.ContainsFunc(status.Problems, func(p api.Problem) bool { return p.Check == "deadlock" }),
 					why.Deadlock != nil && why.Deadlock.Text == cycle && why.Waiters[0].Deadlocked
 			}
-			take := func(a fsm.Acquire) fsm.Fence {
-				_, res, err := n.Acquire(ctx, a, func(fsm.Event) {})
+			take := func(a schema.Acquire) schema.Fence {
+				_, res, err := n.Acquire(ctx, a, func(schema.Event) {})
 				must(t, err)
 				return res.Fence
 			}
-			id := fsm.RequestID{1}
-			take(fsm.Acquire{Owner: "other", Locks: []string{"x"}})
-			outer := take(fsm.Acquire{Owner: "job", ID: id, Locks: []string{"y"}})
+			id := schema.RequestID{1}
+			take(schema.Acquire{Owner: "other", Locks: []string{"x"}})
+			outer := take(schema.Acquire{Owner: "job", ID: id, Locks: []string{"y"}})
 			follower := "n1"
 			if n.Name() == follower {
 				follower = "n2"
@@ -87,7 +87,7 @@ func TestSimulatedCycleThatAPriorityClosesIsReported(t *testing.T) {
 			inner := s.dial(ctx, follower, "inner")
 			inner.send("inside %d:%x\ndeadlock %s\n", outer, id[:], mode)
 			inner.queue("other", 1)
-			take(fsm.Acquire{Owner: "urgent", Locks: []string{"x", "y"}, Choice: fsm.All, Block: true, Extras: fsm.Extras{Priority: 5}})
+			take(schema.Acquire{Owner: "urgent", Locks: []string{"x", "y"}, Choice: schema.All, Block: true, Extras: schema.Extras{Priority: 5}})
 			if mode == "fail" {
 				inner.want("owner ", "locked 0", "error deadlock "+cycle, "", "")
 			} else {
@@ -96,8 +96,8 @@ func TestSimulatedCycleThatAPriorityClosesIsReported(t *testing.T) {
 					t.Errorf("the deadlock is in the status: %v, in why: %v", inStatus, inWhy)
 				}
 				time.Sleep(3 * deadlocksEvery) // no second warning may come
-				submit(fsm.Release{Owner: "urgent", Locks: []string{"x"}})
-				submit(fsm.Release{Owner: "other", Locks: []string{"x"}})
+				submit(schema.Release{Owner: "urgent", Locks: []string{"x"}})
+				submit(schema.Release{Owner: "other", Locks: []string{"x"}})
 				inner.granted(true)
 			}
 			if inStatus, inWhy := shown(); inStatus || inWhy {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestSimulatedReleaseOfUnknownEffect isolates a node that waits for the answer to a release.
@@ -38,21 +38,21 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 						s.configure = simAgent
 						n = s.start("agent")
 					}
-					_, held, err := n.Acquire(ctx, fsm.Acquire{Owner: "ann", Locks: []string{"x"}}, func(fsm.Event) {})
-					if err != nil || held.Code != fsm.Granted {
+					_, held, err := n.Acquire(ctx, schema.Acquire{Owner: "ann", Locks: []string{"x"}}, func(schema.Event) {})
+					if err != nil || held.Code != schema.Granted {
 						t.Fatalf("got %+v, %v; want granted", held, err)
 					}
-					release := fsm.Release{Fence: held.Fence}
+					release := schema.Release{Fence: held.Fence}
 					if tt.arrives {
 						// Enqueue the first request directly at the leader. Give it the
 						// sequence number that n.Submit will use below.
 						state := n.pending.State()
-						p := fsm.Proposal{Ask: state.Next, Floor: state.Floor, Command: release}
-						leader.router.leading.Load().enqueue(p, func(fsm.Result, error) {})
+						p := schema.Proposal{Ask: state.Next, Floor: state.Floor, Command: release}
+						leader.router.leading.Load().enqueue(p, func(schema.Result, error) {})
 					}
 					s.net.Isolate(n.Name() + ":1")
 					type answer struct {
-						res fsm.Result
+						res schema.Result
 						err error
 					}
 					answered := make(chan answer, 1)
@@ -61,7 +61,7 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 						answered <- answer{res, err}
 					}()
 					if tt.broken {
-						if res, err := leader.Submit(ctx, fsm.Break{Locks: []string{"x"}, Fence: held.Fence, By: "bob"}); err != nil || res.Code != fsm.Done {
+						if res, err := leader.Submit(ctx, schema.Break{Locks: []string{"x"}, Fence: held.Fence, By: "bob"}); err != nil || res.Code != schema.Done {
 							t.Fatalf("got %+v, %v; want done", res, err)
 						}
 					}
@@ -75,7 +75,7 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 						t.Error("the node has not joined again")
 					}
 					switch sure := !tt.arrives && !tt.broken; {
-					case sure && (got.err != nil || got.res.Code != fsm.Done):
+					case sure && (got.err != nil || got.res.Code != schema.Done):
 						t.Errorf("held until the release: got %+v, %v; want done", got.res, got.err)
 					case !sure && !errors.Is(got.err, clientport.ErrUnsure):
 						t.Errorf("got %v, %v; want %v", got.res.Code, got.err, clientport.ErrUnsure)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -84,7 +84,7 @@ func TestSimulatedNewServersReplaceDeadOnes(t *testing.T) {
 	testenv.Slow(t)
 	const after = 30 * time.Second
 	inAutoscaledLAN(t, after, func(t *testing.T, a *autoscaled) {
-		held, err := a.up[0].Submit(t.Context(), fsm.Acquire{Owner: "ann", Locks: []string{"a"}})
+		held, err := a.up[0].Submit(t.Context(), schema.Acquire{Owner: "ann", Locks: []string{"a"}})
 		nodetest.Must(t, err)
 
 		a.killOldest()
@@ -107,7 +107,7 @@ func TestSimulatedNewServersReplaceDeadOnes(t *testing.T) {
 		}
 
 		res, err := a.up[2].Status(t.Context(), "ann", []string{"a"})
-		if err != nil || res.Code != fsm.Granted || res.Fence != held.Fence {
+		if err != nil || res.Code != schema.Granted || res.Fence != held.Fence {
 			t.Errorf("after all servers were replaced: got %+v, %v; want the hold with fence %d", res, err, held.Fence)
 		}
 	})
@@ -131,8 +131,8 @@ func (a *autoscaled) mustGrant() {
 	a.up[0].awaitReady()
 	ctx, cancel := context.WithTimeout(a.t.Context(), 30*time.Second)
 	defer cancel()
-	res, err := a.up[0].Submit(ctx, fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("at", time.Now().UnixNano())}})
-	if err != nil || res.Code != fsm.Granted {
+	res, err := a.up[0].Submit(ctx, schema.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("at", time.Now().UnixNano())}})
+	if err != nil || res.Code != schema.Granted {
 		a.t.Fatalf("got %+v, %v; want a grant", res, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // simTimeout is how long a simulated client waits for an answer. It is far longer than any
@@ -93,7 +93,7 @@ func (c *lineClient) queue(holder string, place int) {
 }
 
 // granted reads a grant, compares every line, and returns the fence.
-func (c *lineClient) granted(waited bool) fsm.Fence {
+func (c *lineClient) granted(waited bool) schema.Fence {
 	c.t.Helper()
 	if waited {
 		c.want("print_obtained")
@@ -104,7 +104,7 @@ func (c *lineClient) granted(waited bool) fsm.Fence {
 		c.t.Fatalf("%s at %s: got a bad fence: %v", c.owner, c.node, err)
 	}
 	c.want("", "")
-	return fsm.Fence(fence)
+	return schema.Fence(fence)
 }
 
 // release releases the lock. The parameter next is the owner that must have the lock after

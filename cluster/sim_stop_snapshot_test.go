@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // slowSnapshots stands for a large table: each part of a snapshot takes most of the time for a stop.
@@ -31,7 +31,7 @@ func TestSimulatedStopDoesNotWaitForASnapshot(t *testing.T) {
 		s.configure = func(c *Config) { c.Stores.Snapshot = slowSnapshots{c.Stores.Snapshot} }
 		s.grow(1)
 		n := s.leader()
-		s.mustAcquire(n, fsm.Acquire{Owner: "ann", Locks: []string{"a"}}, fsm.Granted, func(fsm.Event) {})
+		s.mustAcquire(n, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, schema.Granted, func(schema.Event) {})
 		n.server.logWritten(int(n.cfg.SnapshotBytes))
 		time.Sleep(time.Second)
 	})

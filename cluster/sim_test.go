@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
@@ -119,17 +119,17 @@ func TestSimulatedClusterLocks(t *testing.T) {
 		s.leader()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		var fence fsm.Fence
+		var fence schema.Fence
 		for _, n := range s.nodes {
-			_, res, err := n.Acquire(ctx, fsm.Acquire{Owner: n.Name(), Locks: []string{"a"}}, func(fsm.Event) {})
-			if err != nil || res.Code != fsm.Granted || res.Fence <= fence {
+			_, res, err := n.Acquire(ctx, schema.Acquire{Owner: n.Name(), Locks: []string{"a"}}, func(schema.Event) {})
+			if err != nil || res.Code != schema.Granted || res.Fence <= fence {
 				t.Fatalf("%s: got %+v, %v; want granted", n.Name(), res, err)
 			}
 			fence = res.Fence
-			if res, err = n.Submit(ctx, fsm.Release{Owner: n.Name(), Locks: []string{"a"}}); err != nil || res.Code != fsm.Done {
+			if res, err = n.Submit(ctx, schema.Release{Owner: n.Name(), Locks: []string{"a"}}); err != nil || res.Code != schema.Done {
 				t.Fatalf("%s: got %+v, %v; want done", n.Name(), res, err)
 			}
-			if res, err = n.Status(ctx, n.Name(), []string{"a"}); err != nil || res.Code != fsm.Done {
+			if res, err = n.Status(ctx, n.Name(), []string{"a"}); err != nil || res.Code != schema.Done {
 				t.Fatalf("%s: got %+v, %v; want done", n.Name(), res, err)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Report returns the node's status. It works even without a leader. A node that is connected
@@ -80,7 +81,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 		s.Role = "follower" // Raft learns of the next term only when the disk returns
 	}
 	s.Format = srv.format()
-	if s.Format < fsm.LatestFormat {
+	if s.Format < schema.LatestFormat {
 		_, s.Outdated = srv.sharedFormat()
 	}
 	s.Term, s.Commit, s.Applied = srv.raft.CurrentTerm(), srv.raft.CommitIndex(), srv.raft.AppliedIndex()
@@ -91,7 +92,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 			Fence: uint64(c.Fence), Ticket: uint64(c.Ticket), Floor: c.Floor,
 			Orders: c.Orders, OrdersEnded: make(map[string]uint64),
 		}
-		for reason := fsm.OrderThawed; int(reason) < len(c.Ended); reason++ {
+		for reason := schema.OrderThawed; int(reason) < len(c.Ended); reason++ {
 			s.Counts.OrdersEnded[reason.String()] = c.Ended[reason]
 		}
 	})

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestStatusReport(t *testing.T) {
@@ -17,7 +17,7 @@ func TestStatusReport(t *testing.T) {
 		lead := s.leader()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, _, err := lead.Acquire(ctx, fsm.Acquire{Owner: "o", Locks: []string{"a"}}, func(fsm.Event) {}); err != nil {
+		if _, _, err := lead.Acquire(ctx, schema.Acquire{Owner: "o", Locks: []string{"a"}}, func(schema.Event) {}); err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range s.nodes {

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // stallTime is the most that one commit adds to the replicated time. The rest of a longer one is left out, as an
@@ -14,8 +14,8 @@ const stallTime = 2 * time.Second
 
 // A termClock counts the replicated time during one term.
 type termClock struct {
-	base fsm.Millis // the table's time when the term began
-	from time.Time  // when the term began, on the monotonic clock
+	base schema.Millis // the table's time when the term began
+	from time.Time     // when the term began, on the monotonic clock
 
 	mu       sync.Mutex
 	stallsAt time.Time     // for the commit that is under way; zero without one
@@ -23,14 +23,14 @@ type termClock struct {
 }
 
 // now returns the replicated time. It never goes back, and never runs faster than this leader's clock.
-func (c *termClock) now() fsm.Millis {
+func (c *termClock) now() schema.Millis {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := time.Now()
 	if !c.stallsAt.IsZero() && at.After(c.stallsAt) {
 		at = c.stallsAt
 	}
-	return c.base + fsm.Millis((at.Sub(c.from)-c.stalled)/time.Millisecond)
+	return c.base + schema.Millis((at.Sub(c.from)-c.stalled)/time.Millisecond)
 }
 
 func (c *termClock) beginCommit() {

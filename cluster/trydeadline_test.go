@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestTryOutlastsItsDeadlineWhileASilentHolderMayReturn(t *testing.T) {
@@ -17,7 +17,7 @@ func TestTryOutlastsItsDeadlineWhileASilentHolderMayReturn(t *testing.T) {
 		s.grow(1)
 		n := s.leader()
 		time.Sleep(5 * time.Second)
-		s.mustAcquire(n, fsm.Acquire{Owner: "silent", Locks: []string{"db"}, Extras: fsm.Extras{Failover: 20_000, Notice: 20_000}}, fsm.Granted, func(fsm.Event) {})
+		s.mustAcquire(n, schema.Acquire{Owner: "silent", Locks: []string{"db"}, Extras: schema.Extras{Failover: 20_000, Notice: 20_000}}, schema.Granted, func(schema.Event) {})
 		time.Sleep(time.Minute)
 		j := s.newOverloadJob("n1", "db", client.Options{Try: true, ConnectPatience: time.Second})
 		began := time.Now()

@@ -6,29 +6,29 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestUnreadableCommandStaysOutOfTheLog(t *testing.T) {
 	n := newFarm(t, 1).nodes[0]
-	_, err := n.Submit(t.Context(), fsm.Tick{})
+	_, err := n.Submit(t.Context(), schema.Tick{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	lead, codes := n.router.leading.Load(), make(chan fsm.Code, 3)
+	lead, codes := n.router.leading.Load(), make(chan schema.Code, 3)
 	var batch []proposal
-	for _, owner := range []string{"ann", strings.Repeat("x", fsm.MaxOwner+1), "bob"} {
-		encoded := fsm.AppendProposal(nil, fsm.Proposal{Command: fsm.Acquire{Owner: owner, Locks: []string{"a"}}})
-		batch = append(batch, proposal{encoded: encoded, done: func(r fsm.Result, _ error) { codes <- r.Code }})
+	for _, owner := range []string{"ann", strings.Repeat("x", schema.MaxOwner+1), "bob"} {
+		encoded := schema.AppendProposal(nil, schema.Proposal{Command: schema.Acquire{Owner: owner, Locks: []string{"a"}}})
+		batch = append(batch, proposal{encoded: encoded, done: func(r schema.Result, _ error) { codes <- r.Code }})
 	}
 	lead.proposer.mu.Lock()
 	for _, p := range batch {
-		lead.proposer.add(p, fsm.Acquire{})
+		lead.proposer.add(p, schema.Acquire{})
 	}
 	lead.proposer.mu.Unlock()
 	signal(lead.proposer.wake)
-	got := []fsm.Code{<-codes, <-codes, <-codes}
-	if want := []fsm.Code{fsm.Granted, fsm.Refused, fsm.Busy}; !slices.Equal(got, want) || n.Err() != nil {
+	got := []schema.Code{<-codes, <-codes, <-codes}
+	if want := []schema.Code{schema.Granted, schema.Refused, schema.Busy}; !slices.Equal(got, want) || n.Err() != nil {
 		t.Errorf("got %v and the node's error %v, want %v", got, n.Err(), want)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -39,7 +39,7 @@ func (me *identity) anchorPorts() (ports []transport.Watcher) {
 }
 
 // knownWatchers returns the ports of the nodes that watch p, among this node and its peers.
-func (n *Node) knownWatchers(p fsm.Process) (ports []transport.Watcher) {
+func (n *Node) knownWatchers(p schema.Process) (ports []transport.Watcher) {
 	if n.liveness.Watches().Has(p) {
 		ports = n.self.anchorPorts()
 	}
@@ -50,7 +50,7 @@ func (n *Node) knownWatchers(p fsm.Process) (ports []transport.Watcher) {
 }
 
 // watchers returns the ports of the connected nodes that watch p.
-func (ps *peers) watchers(p fsm.Process) (ports []transport.Watcher) {
+func (ps *peers) watchers(p schema.Process) (ports []transport.Watcher) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, other := range ps.byPlace[liveness.KeyOf(p)] {
@@ -63,7 +63,7 @@ func (ps *peers) watchers(p fsm.Process) (ports []transport.Watcher) {
 
 // Watchers returns the ports of the nodes that watch p. If this node knows none, it asks the leader:
 // an agent has no peers, and a server that has just started lacks some.
-func (n nodeForSessions) Watchers(ctx context.Context, p fsm.Process) []transport.Watcher {
+func (n nodeForSessions) Watchers(ctx context.Context, p schema.Process) []transport.Watcher {
 	ports := n.knownWatchers(p)
 	if l := n.router.leaderLink(); len(ports) == 0 && l != nil {
 		ctx, cancel := context.WithTimeout(ctx, watchersWait)

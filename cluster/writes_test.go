@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -87,36 +87,36 @@ func (h *writingHost) wantSyncs(devices ...string) {
 	}
 }
 
-func (h *writingHost) spawn() fsm.Process {
+func (h *writingHost) spawn() schema.Process {
 	h.lastPID++
-	return fsm.Process{Host: "w", PID: h.lastPID, Start: 1, Boot: h.config.SimulatedBoot}
+	return schema.Process{Host: "w", PID: h.lastPID, Start: 1, Boot: h.config.SimulatedBoot}
 }
 
-func (h *writingHost) killProcess(p fsm.Process) {
+func (h *writingHost) killProcess(p schema.Process) {
 	h.processes.kill(liveness.Probed(p))
 	time.Sleep(5 * time.Second)
 }
 
 // take takes a lock as lockersh does. The lock "seen" is pinned by writes, and "sudo" by a process. Devices stand for --files.
-func (h *writingHost) take(p fsm.Process, lock string, devices ...string) fsm.Fence {
-	request := fsm.Acquire{Owner: lock, ID: fsm.RequestID{1}, Locks: []string{lock}, Process: p, Autounlock: true}
+func (h *writingHost) take(p schema.Process, lock string, devices ...string) schema.Fence {
+	request := schema.Acquire{Owner: lock, ID: schema.RequestID{1}, Locks: []string{lock}, Process: p, Autounlock: true}
 	pinnedBy := map[string]string{"seen": "any words", "sudo": explain.WritesTo("(7)")}[lock] // no text may decide
 	pinKind := map[string]fact.Pin{"seen": fact.PinWrites, "sudo": fact.PinProcess}[lock]
 	if pinnedBy != "" {
 		request.Failover, request.Notice = 60_000, 10_000
 	}
-	_, res, err := h.Acquire(h.t.Context(), request, func(fsm.Event) {})
-	if err != nil || res.Code != fsm.Granted {
+	_, res, err := h.Acquire(h.t.Context(), request, func(schema.Event) {})
+	if err != nil || res.Code != schema.Granted {
 		h.t.Fatalf("%s: got %+v, %v", lock, res, err)
 	}
 	if pinnedBy != "" {
-		_, err = h.Submit(h.t.Context(), fsm.Renew{Owner: lock, Fence: res.Fence, Pin: fsm.Pin{Turn: 1, Pinned: true}, PinnedBy: pinnedBy, PinKind: pinKind})
+		_, err = h.Submit(h.t.Context(), schema.Renew{Owner: lock, Fence: res.Fence, Pin: schema.Pin{Turn: 1, Pinned: true}, PinnedBy: pinnedBy, PinKind: pinKind})
 	} else if devices != nil {
 		writes := fact.Writes{Kind: fact.WritesNamed}
 		for _, device := range devices {
 			writes.Mounts = append(writes.Mounts, fact.NewMount(device, "filer:/export"))
 		}
-		_, err = h.Submit(h.t.Context(), fsm.NoteWarning{Owner: lock, Fence: res.Fence, Turn: 1, Writes: &writes})
+		_, err = h.Submit(h.t.Context(), schema.NoteWarning{Owner: lock, Fence: res.Fence, Turn: 1, Writes: &writes})
 	}
 	nodetest.Must(h.t, err)
 	time.Sleep(time.Second)
@@ -201,7 +201,7 @@ func TestNodeStopsDuringASyncAndTheNextOneRepeatsIt(t *testing.T) {
 		h.killProcess(p)
 		nodetest.Must(t, h.Close(t.Context()))
 		time.Sleep(time.Minute)
-		nodetest.Must(t, l.all[0].Dead(t.Context(), fsm.Process{Host: p.Host, PID: p.PID}))
+		nodetest.Must(t, l.all[0].Dead(t.Context(), schema.Process{Host: p.Host, PID: p.PID}))
 		if doubt := h.wantHeld("files")["files"].Unsure; !strings.Contains(doubt, "for two minutes, and run sync") {
 			t.Errorf("after DEAD_PID without a node, got the doubt %q", doubt)
 		}
@@ -213,8 +213,8 @@ func TestNodeStopsDuringASyncAndTheNextOneRepeatsIt(t *testing.T) {
 }
 
 func TestOtherReportsOfADeathWaitForTheSyncToo(t *testing.T) {
-	for name, report := range map[string]func(*writingHost, fsm.Process){
-		"gossip": func(h *writingHost, p fsm.Process) {
+	for name, report := range map[string]func(*writingHost, schema.Process){
+		"gossip": func(h *writingHost, p schema.Process) {
 			h.lan.net.Isolate(h.pipe)
 			time.Sleep(10 * time.Second)
 			h.killProcess(p)
@@ -223,8 +223,8 @@ func TestOtherReportsOfADeathWaitForTheSyncToo(t *testing.T) {
 			h.lan.net.Heal()
 			time.Sleep(30 * time.Second)
 		},
-		"DEAD_PID": func(h *writingHost, p fsm.Process) {
-			nodetest.Must(h.t, h.lan.all[0].Dead(h.t.Context(), fsm.Process{Host: p.Host, PID: p.PID}))
+		"DEAD_PID": func(h *writingHost, p schema.Process) {
+			nodetest.Must(h.t, h.lan.all[0].Dead(h.t.Context(), schema.Process{Host: p.Host, PID: p.PID}))
 			h.wantHeld("seen", "files")
 			h.killProcess(p)
 		},

@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"runtime"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // bigTable returns a table with n holds. Each hold has a process, and an owner and a lock of
@@ -12,20 +14,20 @@ import (
 func bigTable(b *testing.B, n int) *Machine {
 	b.Helper()
 	m := New()
-	apply(m, NodeJoin{Name: "n1", Nonce: [16]byte{1}})
+	apply(m, schema.NodeJoin{Name: "n1", Nonce: [16]byte{1}})
 	for i := range n {
-		m.Apply(benchEntry(b, uint64(i), i, Acquire{
+		m.Apply(benchEntry(b, uint64(i), i, schema.Acquire{
 			Owner: fmt.Sprintf("host%d.example.org_%d_ann", i%500, i), Locks: []string{fmt.Sprintf("/batch/job/%d", i)}, Block: true,
-			Process: Process{Host: fmt.Sprintf("host%d.example.org", i%500), PID: int32(i/500 + 1), Start: 12345}, Autounlock: true,
+			Process: schema.Process{Host: fmt.Sprintf("host%d.example.org", i%500), PID: int32(i/500 + 1), Start: 12345}, Autounlock: true,
 		}))
 	}
 	return m
 }
 
 // benchEntry returns an entry with one request of node 1, after a pass through the codec.
-func benchEntry(b testing.TB, seq uint64, outstanding int, c Command) Entry {
+func benchEntry(b testing.TB, seq uint64, outstanding int, c schema.Command) schema.Entry {
 	floor := seq - min(seq, uint64(min(outstanding, 64)))
-	return recode(b, Entry{Now: 1, Proposals: []Proposal{{Ask: Ask{1, seq}, Floor: floor, Command: c}}})
+	return recode(b, schema.Entry{Now: 1, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: 1, Seq: seq}, Floor: floor, Command: c}}})
 }
 
 // BenchmarkAcquireRelease takes and releases a free lock, while n other locks are held.
@@ -34,38 +36,20 @@ func BenchmarkAcquireRelease(b *testing.B) {
 		b.Run(fmt.Sprintf("held=%d", n), func(b *testing.B) {
 			m := bigTable(b, n)
 			seq := uint64(n)
-			auto := Process{Host: "host1.example.org", PID: 99999, Start: 12345}
-			entries := make([]Entry, 2)
+			auto := schema.Process{Host: "host1.example.org", PID: 99999, Start: 12345}
+			entries := make([]schema.Entry, 2)
 			b.ReportAllocs()
 			b.ResetTimer()
 			for i := range b.N {
-				entries[0] = Entry{Now: 1, Proposals: []Proposal{{Ask: Ask{1, seq}, Floor: seq - min(seq, 64), Command: Acquire{
+				entries[0] = schema.Entry{Now: 1, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: 1, Seq: seq}, Floor: seq - min(seq, 64), Command: schema.Acquire{
 					Owner: "ann", Locks: []string{benchNames[i%len(benchNames)]}, Block: true, Process: auto, Autounlock: true,
 				}}}}
-				entries[1] = Entry{Now: 1, Proposals: []Proposal{{Ask: Ask{1, seq + 1}, Floor: seq - min(seq, 64), Command: Release{
+				entries[1] = schema.Entry{Now: 1, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: 1, Seq: seq + 1}, Floor: seq - min(seq, 64), Command: schema.Release{
 					Owner: "ann", Locks: []string{benchNames[i%len(benchNames)]},
 				}}}}
 				seq += 2
 				for _, e := range entries {
 					m.Apply(e)
-				}
-			}
-		})
-	}
-}
-
-// BenchmarkCodec encodes and decodes the commands of every job.
-func BenchmarkCodec(b *testing.B) {
-	locks := []string{"a"}
-	for _, c := range []Command{Acquire{Owner: "ann", Locks: locks}, Release{Owner: "ann", Locks: locks}, Renew{Owner: "ann", Fence: 1}, Tick{}} {
-		b.Run(reflect.TypeOf(c).Name(), func(b *testing.B) {
-			b.ReportAllocs()
-			var buf []byte
-			for b.Loop() {
-				buf = AppendProposal(buf[:0], Proposal{Command: c})
-				_, _, err := DecodeProposal(buf)
-				if err != nil {
-					b.Fatal(err)
 				}
 			}
 		})
@@ -85,24 +69,24 @@ func BenchmarkHandoff(b *testing.B) {
 	for _, n := range []int{100, 100_000} {
 		b.Run(fmt.Sprintf("waiters=%d", n), func(b *testing.B) {
 			m := New()
-			apply(m, NodeJoin{Name: "n1", Nonce: [16]byte{1}})
+			apply(m, schema.NodeJoin{Name: "n1", Nonce: [16]byte{1}})
 			owners := make([]string, n+1)
 			seq := uint64(0)
-			do := func(c Command) {
+			do := func(c schema.Command) {
 				seq++
-				m.Apply(Entry{Now: 1, Proposals: []Proposal{{Ask: Ask{1, seq}, Floor: seq - min(seq, 64), Command: c}}})
+				m.Apply(schema.Entry{Now: 1, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: 1, Seq: seq}, Floor: seq - min(seq, 64), Command: c}}})
 			}
 			locks := []string{"hot"}
 			for i := range owners {
 				owners[i] = fmt.Sprintf("host%d_%d_ann", i%500, i)
-				do(Acquire{Owner: owners[i], Locks: locks, Block: true})
+				do(schema.Acquire{Owner: owners[i], Locks: locks, Block: true})
 			}
 			b.ReportAllocs()
 			b.ResetTimer()
 			for i := range b.N {
 				owner := owners[i%len(owners)]
-				do(Release{Owner: owner, Locks: locks})
-				do(Acquire{Owner: owner, Locks: locks, Block: true})
+				do(schema.Release{Owner: owner, Locks: locks})
+				do(schema.Acquire{Owner: owner, Locks: locks, Block: true})
 			}
 			if m.QueueLen("hot") != n {
 				b.Fatalf("got %d waiters, want %d", m.QueueLen("hot"), n)
@@ -119,13 +103,13 @@ func BenchmarkWithdraw(b *testing.B) {
 	owners := make([]string, 100_001)
 	for i := range owners {
 		owners[i] = fmt.Sprintf("host%d_%d_ann", i%500, i)
-		apply(m, Acquire{Owner: owners[i], Locks: locks, Block: true})
+		apply(m, schema.Acquire{Owner: owners[i], Locks: locks, Block: true})
 	}
 	b.ResetTimer()
 	for i := range b.N {
 		owner := owners[1+(i*7919+50_000)%(len(owners)-1)]
-		m.Apply(Entry{Proposals: []Proposal{{Command: Release{Owner: owner, Locks: locks}}}})
-		m.Apply(Entry{Proposals: []Proposal{{Command: Acquire{Owner: owner, Locks: locks, Block: true}}}})
+		m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.Release{Owner: owner, Locks: locks}}}})
+		m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.Acquire{Owner: owner, Locks: locks, Block: true}}}})
 	}
 }
 
@@ -149,7 +133,7 @@ func BenchmarkMemory(b *testing.B) {
 // Each hold of a pool has one value of each of these types, and each type fills a size class of Go's allocator.
 func TestHoldsStaySmall(t *testing.T) {
 	for typ, limit := range map[reflect.Type]uintptr{
-		reflect.TypeFor[Hold](): 320, reflect.TypeFor[Detail](): 352, reflect.TypeFor[claim](): 80, reflect.TypeFor[lock](): 48,
+		reflect.TypeFor[schema.Hold](): 320, reflect.TypeFor[schema.Detail](): 352, reflect.TypeFor[claim](): 80, reflect.TypeFor[lock](): 48,
 	} {
 		if typ.Size() > limit {
 			t.Errorf("%v has %d bytes, want at most %d: rare fields belong in Detail, trouble, annex or crowd", typ, typ.Size(), limit)

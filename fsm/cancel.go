@@ -1,35 +1,12 @@
 package fsm
 
-import (
-	"errors"
-	"fmt"
-)
+import "github.com/lockerd/lockerd/fsm/schema"
 
-// Cancel ends waiters with CauseCancelled, in one step. It skips tickets that no longer wait, and
-// Result.Tickets has the others. The table remembers the cancellation with the claimant's turn, so a
-// client that has missed it cannot queue again: see [Cancelled]. Cancel needs format 7.
-type Cancel struct {
-	Tickets []Ticket
-	By      string
-}
-
-func (Cancel) kind() byte { return kindCancel }
-
-func (c Cancel) validate() error {
-	switch {
-	case len(c.Tickets) > MaxNamed:
-		return fmt.Errorf("more than %d waiters", MaxNamed)
-	case c.By == "":
-		return errors.New("a cancellation needs the name of its user")
-	}
-	return checkText("user name", c.By, MaxOwner)
-}
-
-func (m *Machine) cancel(c Cancel) (r Result) {
+func (m *Machine) cancel(c schema.Cancel) (r schema.Result) {
 	for _, t := range c.Tickets {
 		if cl := m.waits.byKey.get(uint64(t)); cl != nil {
 			m.turns.note(turn{who: cl.claimant(), cancelled: cl.ask(), cancelledBy: c.By, at: m.now})
-			m.dismiss(cl.wait, CauseCancelled, c.By)
+			m.dismiss(cl.wait, schema.CauseCancelled, c.By)
 			r.Tickets = append(r.Tickets, t)
 		}
 	}
@@ -37,8 +14,8 @@ func (m *Machine) cancel(c Cancel) (r Result) {
 	return r
 }
 
-// CancelledBy returns the user whose [Cancel] has ended the waiter of a request, or "".
-func (m *Machine) CancelledBy(ask Ask, owner string, id RequestID) string {
+// CancelledBy returns the user whose [schema.Cancel] has ended the waiter of a request, or "".
+func (m *Machine) CancelledBy(ask schema.Ask, owner string, id schema.RequestID) string {
 	if v, _ := m.turns.get(claimant{owner, id}); v.cancelled == ask {
 		return v.cancelledBy
 	}
@@ -46,8 +23,8 @@ func (m *Machine) CancelledBy(ask Ask, owner string, id RequestID) string {
 }
 
 // retryCancelledBy is CancelledBy for a retry. Without an ID and a Turn, a request always counts as new.
-func (m *Machine) retryCancelledBy(a *Acquire) string {
-	if a.Turn == 0 || a.ID == (RequestID{}) {
+func (m *Machine) retryCancelledBy(a *schema.Acquire) string {
+	if a.Turn == 0 || a.ID == (schema.RequestID{}) {
 		return ""
 	}
 	v, _ := m.turns.get(claimant{a.Owner, a.ID})

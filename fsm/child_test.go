@@ -1,24 +1,28 @@
 package fsm
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 func TestANoteOfAChildLastsAsAKeptByDoes(t *testing.T) {
-	request := Acquire{Locks: []string{"a"}, Owner: "ann", Autounlock: true, Process: Process{Host: "w1", PID: 6}}
+	request := schema.Acquire{Locks: []string{"a"}, Owner: "ann", Autounlock: true, Process: schema.Process{Host: "w1", PID: 6}}
 	for name, c := range map[string]struct {
-		next Command
+		next schema.Command
 		want bool
 	}{
-		"an upgrade": {UseFormat{LatestFormat}, true},
-		"a KeptBy":   {KeptBy{Fence: 1}, false},
-		"a move":     {Move{Owner: "ann", Fence: 1, Process: Process{Host: "w1", PID: 7}}, false},
+		"an upgrade": {schema.UseFormat{Format: schema.LatestFormat}, true},
+		"a KeptBy":   {schema.KeptBy{Fence: 1}, false},
+		"a move":     {schema.Move{Owner: "ann", Fence: 1, Process: schema.Process{Host: "w1", PID: 7}}, false},
 	} {
-		for _, format := range []uint64{formatChild - 1, formatChild} {
-			note, err := ForFormat(NoteChild{1}, format)
+		for _, format := range []uint64{schema.FormatChild - 1, schema.FormatChild} {
+			note, err := schema.ForFormat(schema.NoteChild{Fence: 1}, format)
 			if err != nil {
 				t.Fatal(err)
 			}
 			m := New()
-			apply(m, UseFormat{format}, request, note)
+			apply(m, schema.UseFormat{Format: format}, request, note)
 			before := m.Hold(1).KeptForChild()
 			apply(m, c.next)
 			if after := m.Hold(1).KeptForChild(); !before || after != c.want {

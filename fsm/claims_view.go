@@ -1,5 +1,7 @@
 package fsm
 
+import "github.com/lockerd/lockerd/fsm/schema"
+
 // Claims has the holds and the waiters of a table at one moment. Like a [Snapshot], it is immutable.
 type Claims struct{ part Snapshot }
 
@@ -9,13 +11,13 @@ func (m *Machine) SnapshotOfClaims() *Claims {
 }
 
 // Holds is like [Snapshot.Holds].
-func (c *Claims) Holds() []*Hold { return c.part.Holds() }
+func (c *Claims) Holds() []*schema.Hold { return c.part.Holds() }
 
 // UnsortedHolds is like Holds, for a caller that wants only a few of them.
-func (c *Claims) UnsortedHolds() []*Hold { return c.part.holds.values() }
+func (c *Claims) UnsortedHolds() []*schema.Hold { return c.part.holds.values() }
 
 // Waits is like [Snapshot.Waits].
-func (c *Claims) Waits() []*Wait { return c.part.Waits() }
+func (c *Claims) Waits() []*schema.Wait { return c.part.Waits() }
 
 // UnsortedWaits is like [Claims.UnsortedHolds].
-func (c *Claims) UnsortedWaits() []*Wait { return c.part.waits.values() }
+func (c *Claims) UnsortedWaits() []*schema.Wait { return c.part.waits.values() }

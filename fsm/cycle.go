@@ -4,59 +4,37 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxSurvey is like maxSearch, for the search of the whole table.
 const maxSurvey = 8 * maxSearch
 
-// maxLinks limits Cycle.Links.
-const maxLinks = 256
+// waiterOf returns the waiter that has been told of the deadlock.
+func waiterOf(c *schema.Cycle) schema.Ticket { return c.Links[0].Ticket }
 
-// Cycle describes a deadlock. It is never changed.
-type Cycle struct {
-	Text  string   // at most MaxReason bytes
-	Locks []string // the locks that Text names
-	Links []Link   // the first 256; the waiter of the first one has been told of the deadlock
-}
-
-// Link is a waiter in a [Cycle]. It is blocked by the outer hold of the next link. If that link has no
-// outer hold, it is blocked by that link's waiter, which is earlier in the queue.
-type Link struct {
-	Outer  Fence // the hold that cannot end before the waiter is granted, or 0
-	Ticket Ticket
-	Lock   int // the lock that the waiter cannot get, as an index into its request's Locks
-}
-
-// FindDeadlocks searches the whole table for deadlocks, and brings [Machine.Deadlocks] up to date. If
-// no waiter of a deadlock knows of it, one gets an [EventDeadlock]. From format 14 on, it first defers the waiters
-// of fair pools that block a deadlocked waiter, and are in line beyond their users' portions.
-type FindDeadlocks struct{}
-
-func (FindDeadlocks) kind() byte { return kindFindDeadlocks }
-
-// waiter returns the waiter that has been told of the deadlock.
-func (c *Cycle) waiter() Ticket { return c.Links[0].Ticket }
-
-func byWaiter(a, b *Cycle) int { return cmp.Compare(a.waiter(), b.waiter()) }
+func byWaiter(a, b *schema.Cycle) int { return cmp.Compare(waiterOf(a), waiterOf(b)) }
 
 // Deadlocks returns the known deadlocks whose holds and waiters are all still in the table.
-func (m *Machine) Deadlocks() []*Cycle {
-	ended := func(l Link) bool {
+func (m *Machine) Deadlocks() []*schema.Cycle {
+	ended := func(l schema.Link) bool {
 		return m.waits.byKey.get(uint64(l.Ticket)) == nil || l.Outer != 0 && m.Hold(l.Outer) == nil
 	}
-	return slices.DeleteFunc(m.sortedCycles(), func(c *Cycle) bool { return slices.ContainsFunc(c.Links, ended) })
+	return slices.DeleteFunc(m.sortedCycles(), func(c *schema.Cycle) bool { return slices.ContainsFunc(c.Links, ended) })
 }
 
 // Warned reports whether a waiter has been told that it is part of a deadlock.
-func (m *Machine) Warned(t Ticket) bool { return m.cycles[t] != nil }
+func (m *Machine) Warned(t schema.Ticket) bool { return m.cycles[t] != nil }
 
-// DeadlocksChanged reports whether a [FindDeadlocks] would change the table.
+// DeadlocksChanged reports whether a [schema.FindDeadlocks] would change the table.
 func (m *Machine) DeadlocksChanged() bool {
-	same := func(a, b *Cycle) bool { return slices.Equal(a.Links, b.Links) }
-	return m.format >= FormatQueues && !slices.EqualFunc(m.survey(), m.sortedCycles(), same)
+	same := func(a, b *schema.Cycle) bool { return slices.Equal(a.Links, b.Links) }
+	return m.format >= schema.FormatQueues && !slices.EqualFunc(m.survey(), m.sortedCycles(), same)
 }
 
-func (m *Machine) sortedCycles() (list []*Cycle) {
+func (m *Machine) sortedCycles() (list []*schema.Cycle) {
 	for _, c := range m.cycles {
 		list = append(list, c)
 	}
@@ -65,27 +43,27 @@ func (m *Machine) sortedCycles() (list []*Cycle) {
 }
 
 // noteCycle remembers a deadlock of which a waiter learns from its result.
-func (m *Machine) noteCycle(c Cycle) {
-	if c.Links != nil && m.format >= FormatQueues {
-		m.cycles[c.waiter()] = new(c)
+func (m *Machine) noteCycle(c schema.Cycle) {
+	if c.Links != nil && m.format >= schema.FormatQueues {
+		m.cycles[waiterOf(&c)] = new(c)
 	}
 }
 
-func (m *Machine) findDeadlocks() Result {
-	found := make(map[Ticket]*Cycle)
+func (m *Machine) findDeadlocks() schema.Result {
+	found := make(map[schema.Ticket]*schema.Cycle)
 	for _, c := range m.untangleAll(m.survey()) {
-		if found[c.waiter()] = c; !m.Warned(c.waiter()) {
-			e := m.waitEvent(EventDeadlock, m.waits.byKey.get(uint64(c.waiter())).wait)
+		if found[waiterOf(c)] = c; !m.Warned(waiterOf(c)) {
+			e := m.waitEvent(schema.EventDeadlock, m.waits.byKey.get(uint64(waiterOf(c))).wait)
 			e.Cycle = c
 			m.events = append(m.events, e)
 		}
 	}
 	m.cycles = found
-	return Result{}
+	return schema.Result{}
 }
 
 // survey returns one cycle of each deadlock, sorted by byWaiter. Cycles that share a claim are one deadlock.
-func (m *Machine) survey() (list []*Cycle) {
+func (m *Machine) survey() (list []*schema.Cycle) {
 	if len(m.cycles) == 0 && !m.nesting.mayHaveCycle() {
 		return nil
 	}
@@ -101,13 +79,15 @@ func (m *Machine) survey() (list []*Cycle) {
 		list = append(list, m.Deadlocks()...)
 	}
 	slices.SortStableFunc(list, byWaiter)
-	return slices.CompactFunc(list, func(a, b *Cycle) bool { return byWaiter(a, b) == 0 })
+	return slices.CompactFunc(list, func(a, b *schema.Cycle) bool { return byWaiter(a, b) == 0 })
 }
 
 // byNeedToKnow orders the nested waiters of a deadlock. Only the last one is told, because a client
 // may give up then, and one is enough to end a cycle.
-func (m *Machine) byNeedToKnow(a, b *Wait) int {
-	weight := func(w *Wait) byte { return flagIf(m.Warned(w.Ticket), 2) | flagIf(w.Request.NoDeadlock, 1) }
+func (m *Machine) byNeedToKnow(a, b *schema.Wait) int {
+	weight := func(w *schema.Wait) byte {
+		return wire.FlagIf(m.Warned(w.Ticket), 2) | wire.FlagIf(w.Request.NoDeadlock, 1)
+	}
 	return cmp.Or(cmp.Compare(weight(a), weight(b)), cmp.Compare(a.Ticket, b.Ticket))
 }
 
@@ -169,38 +149,22 @@ func (m *Machine) checkCycles() error {
 			ownWaiterGone := w == nil && i == 0
 			unknownLock := w != nil && l.Lock >= len(w.seats())
 			if neverIssued || ownWaiterGone || unknownLock {
-				return fmt.Errorf("I8: the deadlock of ticket %d names a claim or a lock that does not exist", c.waiter())
+				return fmt.Errorf("I8: the deadlock of ticket %d names a claim or a lock that does not exist", waiterOf(c))
 			}
 		}
 	}
 	return nil
 }
 
-func appendCycle(b []byte, c *Cycle) []byte {
-	b = appendUvarints(appendStrings(appendString(b, c.Text), c.Locks), uint64(len(c.Links)))
-	for _, l := range c.Links {
-		b = appendUvarints(b, uint64(l.Outer), uint64(l.Ticket), uint64(l.Lock))
-	}
-	return b
-}
-
-func (r *reader) cycle() *Cycle {
-	c := &Cycle{Text: r.text(MaxReason, "cycle"), Locks: r.texts("lock name")}
-	for range r.count(maxLinks, 3, "links of a cycle") {
-		c.Links = append(c.Links, Link{Outer: Fence(r.uvarint()), Ticket: Ticket(r.uvarint()), Lock: int(r.upTo(MaxLocks-1, "index of a lock"))})
-	}
-	return c
-}
-
-// knownCycles reads the deadlocks of a snapshot, after its waiters.
-func (r *reader) knownCycles(m *Machine) {
-	last := Ticket(0)
-	for range r.count(len(m.waits.claims), 6, "deadlocks") {
-		c := r.cycle()
-		if len(c.Links) == 0 || c.waiter() <= last {
-			r.object("a deadlock is empty or out of order")
+// readKnownCycles reads the deadlocks of a snapshot, after its waiters.
+func readKnownCycles(r *wire.Reader, m *Machine) {
+	last := schema.Ticket(0)
+	for range r.Count(len(m.waits.claims), 6, "deadlocks") {
+		c := schema.ReadCycle(r)
+		if len(c.Links) == 0 || waiterOf(c) <= last {
+			r.Object("a deadlock is empty or out of order")
 			continue
 		}
-		last, m.cycles[c.waiter()] = c.waiter(), c
+		last, m.cycles[waiterOf(c)] = waiterOf(c), c
 	}
 }

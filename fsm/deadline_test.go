@@ -4,6 +4,8 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestHeapsAreSorted compares the two heaps of this package, deadlines and candidates, with
@@ -12,15 +14,15 @@ func TestHeapsAreSorted(t *testing.T) {
 	r := rand.New(rand.NewSource(1))
 	var d heap[timer]
 	var all []*claim
-	at := map[*claim]Millis{}
+	at := map[*claim]schema.Millis{}
 	for i := range 3000 {
 		if len(all) > 0 && r.Intn(3) == 0 {
 			j := r.Intn(len(all))
 			d.remove(int(all[j].timer))
 			all = slices.Delete(all, j, j+1)
 		} else {
-			c := &claim{hold: &Hold{Fence: Fence(i)}}
-			at[c] = Millis(r.Intn(500))
+			c := &claim{hold: &schema.Hold{Fence: schema.Fence(i)}}
+			at[c] = schema.Millis(r.Intn(500))
 			d.push(c.timerAt(at[c]))
 			all = append(all, c)
 		}
@@ -48,14 +50,14 @@ func TestHeapsAreSorted(t *testing.T) {
 	}
 
 	var q heap[candidate]
-	var tickets, got []Ticket
+	var tickets, got []schema.Ticket
 	for range 1000 {
-		n := Ticket(r.Intn(700))
+		n := schema.Ticket(r.Intn(700))
 		tickets = append(tickets, n)
-		q.push(candidate{rank: rank{ticket: n}})
+		q.push(candidate{rank: schema.Rank{Ticket: n}})
 	}
 	for len(q) > 0 {
-		got = append(got, q.remove(0).rank.ticket)
+		got = append(got, q.remove(0).rank.Ticket)
 	}
 	slices.Sort(tickets)
 	if !slices.Equal(got, tickets) {

@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxSearch bounds the search for a deadlock, in edges of its graph. The search assumes that the
@@ -67,7 +70,7 @@ func (s *step) isStuck() bool {
 		used += int(s.stops.idle)
 	}
 	if len(s.limits) > 0 {
-		return !s.demand.fits(uint32(min(used, MaxSlots)), s.smallest())
+		return !s.demand.fits(uint32(min(used, schema.MaxSlots)), s.smallest())
 	}
 	return s.expanded && used >= s.need
 }
@@ -85,7 +88,7 @@ func (s *step) numbersOf(dep *step) []uint32 {
 	if dep.claim.hold == nil {
 		return nil
 	}
-	return dep.claim.hold.slotsIn(s.lock.name)
+	return dep.claim.hold.SlotsIn(s.lock.name)
 }
 
 // countStops sets step.stops. A demand that would not fit even into the empty pool waits for a resume, not for the holders.
@@ -102,14 +105,14 @@ func (s *step) countStops() {
 
 // weight returns how much a dependency counts. That is 1, but the holder of a pool counts by its slots.
 func (s *step) weight(dep *step) int {
-	if s.kind != stepHolders || s.demand.mode != Slots {
+	if s.kind != stepHolders || s.demand.mode != schema.Slots {
 		return 1
 	}
 	return int(cmp.Or(s.shareOf(dep).Take, s.demand.count)) // a claim in another mode needs the whole pool
 }
 
 // shareOf returns what the claim of a dependency has or wants of the lock of a stepHolders.
-func (s *step) shareOf(dep *step) Share { return dep.claim.shareOf(s.lock.name) }
+func (s *step) shareOf(dep *step) schema.Share { return dep.claim.shareOf(s.lock.name) }
 
 // findLimits sets step.limits.
 func (s *step) findLimits() {
@@ -134,36 +137,36 @@ func (s *step) discount(dep *step) {
 	if s.stops == nil {
 		return
 	}
-	freed := slotList(s.numbersOf(dep))
+	freed := schema.SlotList(s.numbersOf(dep))
 	s.stops.held.putAll(freed, false)
 	if s.smallest() == before {
-		s.stops.idle += uint32(len(freed.only(s.demand.stops.below(s.demand.limit(before)).has)))
+		s.stops.idle += uint32(len(freed.Only(s.demand.stops.Below(s.demand.limit(before)).Has)))
 	} else {
 		s.stops.idle = s.demand.idleStops(s.smallest(), &s.stops.held)
 	}
 }
 
 // deadlock returns the cycle of which a waiter learns from its result, or the zero Cycle.
-func (m *Machine) deadlock(c *claim) Cycle {
+func (m *Machine) deadlock(c *claim) schema.Cycle {
 	if len(c.wait.Request.Inside) == 0 {
-		return Cycle{}
+		return schema.Cycle{}
 	}
 	return m.cycleOf(c)
 }
 
 // closedCycle is deadlock for a new waiter. Even without an outer hold, it can close a cycle by
 // overtaking others. With NoDeadlock, it must then fail, instead of a request that came earlier.
-func (m *Machine) closedCycle(c *claim) Cycle {
+func (m *Machine) closedCycle(c *claim) schema.Cycle {
 	overtakes := func(s seat) bool { return s.followers() > 0 }
-	if c.wait.Request.NoDeadlock && m.format >= FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats(), overtakes) {
+	if c.wait.Request.NoDeadlock && m.format >= schema.FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats(), overtakes) {
 		return m.cycleOf(c)
 	}
 	return m.deadlock(c)
 }
 
-func (m *Machine) cycleOf(c *claim) Cycle {
+func (m *Machine) cycleOf(c *claim) schema.Cycle {
 	if !m.mayDeadlock(c) {
-		return Cycle{}
+		return schema.Cycle{}
 	}
 	steps, _ := m.explore([]*claim{c}, maxSearch)
 	return steps[0].cycle()
@@ -187,7 +190,7 @@ func markFree(steps []*step) {
 
 // cycle searches the stuck steps breadth first, for the shortest path from a waiter back to itself.
 // Without such a path, it returns the zero Cycle.
-func (s *step) cycle() Cycle {
+func (s *step) cycle() schema.Cycle {
 	for next := []*step{s}; len(next) > 0 && s.isStuck() && s.from == nil; next = next[1:] {
 		for _, dep := range next[0].on {
 			if dep.isStuck() && dep.knot == s.knot && dep.from == nil {
@@ -197,7 +200,7 @@ func (s *step) cycle() Cycle {
 		}
 	}
 	if s.from == nil {
-		return Cycle{}
+		return schema.Cycle{}
 	}
 	return describeCycle(s)
 }
@@ -243,18 +246,18 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
-		for _, inner := range slices.Concat(m.inner[Outer{h.Fence, h.ID}], m.guests[h.Fence]) {
+		for _, inner := range slices.Concat(m.inner[schema.Outer{Fence: h.Fence, ID: h.ID}], m.guests[h.Fence]) {
 			more := add(stepKey{claim: inner})
 			if !more {
 				break
 			}
 		}
-	case s.kind == stepClaim && s.claim.wait.Request.parent() != 0: // it waits for other parts, not for its parent
+	case s.kind == stepClaim && s.claim.wait.Request.Parent() != 0: // it waits for other parts, not for its parent
 	case s.kind == stepClaim:
 		for i := range s.claim.seats() {
 			add(stepKey{kind: stepSeat, seat: &s.claim.seats()[i]})
 		}
-		return len(s.claim.seats()) - s.claim.wait.Request.names() + 1
+		return len(s.claim.seats()) - requestNames(&s.claim.wait.Request) + 1
 	case s.kind == stepHolders && s.capped:
 		s.lock.cappingClaims(s.user, add)
 		return int(s.demand.count - s.demand.take + 1)
@@ -308,7 +311,7 @@ func addQueueStep(s *seat, add func(stepKey) bool) {
 func (m *Machine) blockingClaims(l *lock, d demand, passer *seat, add func(stepKey) bool) {
 	more := true
 	for s := l.holders.head; s != nil && more; s = s.next {
-		if d.mode == Shared && s.share().Mode == Shared {
+		if d.mode == schema.Shared && s.share().Mode == schema.Shared {
 			return
 		}
 		if s.claim.hold.Under() == 0 {
@@ -330,7 +333,7 @@ func (m *Machine) addCapStep(s *seat, add func(stepKey) bool) {
 	a, name := &s.claim.wait.Request, s.lock.name
 	limit, take := m.caps.PerUser(name), a.ShareOf(name).Take
 	if limit != 0 && take != 0 && take <= limit {
-		add(stepKey{kind: stepHolders, lock: s.lock, capped: true, user: a.UserName(), demand: demand{mode: Slots, stored: true, take: take, count: limit}})
+		add(stepKey{kind: stepHolders, lock: s.lock, capped: true, user: a.UserName(), demand: demand{mode: schema.Slots, stored: true, take: take, count: limit}})
 	}
 }
 
@@ -338,7 +341,7 @@ func (m *Machine) addCapStep(s *seat, add func(stepKey) bool) {
 func (l *lock) cappingClaims(user string, add func(stepKey) bool) {
 	more := true
 	for s := l.holders.head; s != nil && more; s = s.next {
-		if h := s.claim.hold; h.countsForCap() && s.share().Take > 0 && h.UserName() == user {
+		if h := s.claim.hold; countsForCap(h) && s.share().Take > 0 && h.UserName() == user {
 			more = add(stepKey{claim: s.claim})
 		}
 	}
@@ -346,13 +349,13 @@ func (l *lock) cappingClaims(user string, add func(stepKey) bool) {
 
 // describeCycle names every hold and every wait of the cycle that leads from root back to root.
 // The text fits into Result.Reason.
-func describeCycle(root *step) Cycle {
+func describeCycle(root *step) schema.Cycle {
 	path := []*step{root.from}
 	for s := root.from; s != root; s = s.from {
 		path = append(path, s.from)
 	}
 	slices.Reverse(path)
-	var links []Link
+	var links []schema.Link
 	var parts []string
 	var named [][]string // the locks that each element of parts mentions
 	for i, s := range path {
@@ -362,9 +365,9 @@ func describeCycle(root *step) Cycle {
 		// In the path, a stepSeat follows the step of its waiter. That step follows either the hold
 		// that the waiter runs inside, or a stepQueue.
 		waiter, before := path[i-1], path[(i-2+len(path))%len(path)]
-		who := brief(waiter.claim.claimant().owner) + " is earlier in the queue"
+		who := wire.Brief(waiter.claim.claimant().owner) + " is earlier in the queue"
 		named = append(named, []string{s.seat.lock.name})
-		link := Link{Ticket: waiter.claim.wait.Ticket, Lock: slices.Index(waiter.claim.locks(), s.seat.lock.name)}
+		link := schema.Link{Ticket: waiter.claim.wait.Ticket, Lock: slices.Index(waiter.claim.locks(), s.seat.lock.name)}
 		if before.kind == stepClaim {
 			holders := before.from
 			for holders.lock == nil { // a guest follows its parent
@@ -373,26 +376,26 @@ func describeCycle(root *step) Cycle {
 			held := holders.lock
 			link.Outer = before.claim.hold.Fence
 			named[len(parts)] = append(named[len(parts)], held.name)
-			who = brief(before.claim.hold.Owner) + " holds " + brief(held.name)
+			who = wire.Brief(before.claim.hold.Owner) + " holds " + wire.Brief(held.name)
 		}
-		if len(links) < maxLinks {
+		if len(links) < schema.MaxLinks {
 			links = append(links, link)
 		}
-		part := who + " and waits for " + brief(s.seat.lock.name)
+		part := who + " and waits for " + wire.Brief(s.seat.lock.name)
 		if slices.ContainsFunc(s.on, func(dep *step) bool { return dep.stops != nil && dep.stops.idle > 0 }) {
 			part += ", which has stopped slots"
 		}
 		parts = append(parts, part)
 	}
-	for n := min(len(parts), MaxReason/len(`"" holds "a" and waits for "b"`)); ; n-- {
+	for n := min(len(parts), schema.MaxReason/len(`"" holds "a" and waits for "b"`)); ; n-- {
 		text := strings.Join(parts[:n], "; ")
 		if n < len(parts) {
 			text += fmt.Sprintf("; and %d more", len(parts)-n)
 		}
-		if len(text) <= MaxReason {
+		if len(text) <= schema.MaxReason {
 			var all names
 			all.add(slices.Concat(named[:n]...)...)
-			return Cycle{Text: text, Locks: all.list, Links: links}
+			return schema.Cycle{Text: text, Locks: all.list, Links: links}
 		}
 	}
 }

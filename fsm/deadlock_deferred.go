@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // The order of deferred waiters is not final: a waiter that joins the line passes those that stay deferred. So the search for a
 // deadlock judges a deferred waiter at the best place that it can reach. Its present place counts only if its fair pools are at
@@ -12,7 +16,7 @@ func (m *Machine) bestPlace(s *seat) *seat {
 		return s
 	}
 	q := &s.lock.queue
-	place := q.tree.after(rank{since: beforeDeferred})
+	place := q.tree.after(schema.Rank{Since: beforeDeferred})
 	if place != nil && place.isHeldBack() {
 		place = q.after(place)
 	}
@@ -25,12 +29,12 @@ func (m *Machine) bestPlace(s *seat) *seat {
 }
 
 // joinsLineFirst reports whether each portion that could admit the later of two deferred requests would admit the earlier one first.
-func (m *Machine) joinsLineFirst(earlier, later *Acquire) bool {
-	if earlier.UserName() != later.UserName() || earlier.isFiller() != later.isFiller() {
+func (m *Machine) joinsLineFirst(earlier, later *schema.Acquire) bool {
+	if earlier.UserName() != later.UserName() || isFiller(earlier) != isFiller(later) {
 		return false
 	}
 	open := m.OpenLocks(earlier)
-	return !slices.ContainsFunc(later.Locks, func(name string) bool { return m.pools.isFair(name) && !slices.Contains(open, name) })
+	return !slices.ContainsFunc(later.Locks, func(name string) bool { return m.pools.IsFair(name) && !slices.Contains(open, name) })
 }
 
 // addDeferredSteps adds the dependencies of a stepDeferred, and returns their number.

@@ -3,31 +3,35 @@ package fsm
 import (
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // libraryRequest has a name, but neither a command nor a promise of a status.
-func libraryRequest() Acquire {
-	return Acquire{
-		Owner: "h_1_ann", Locks: []string{"db"}, Call: Call{Name: "export", Digest: 7},
-		Process: Process{Host: "h", PID: 1}, Autounlock: true, Lease: 10_000,
+func libraryRequest() schema.Acquire {
+	return schema.Acquire{
+		Owner: "h_1_ann", Locks: []string{"db"}, Call: schema.Call{Name: "export", Digest: 7},
+		Process: schema.Process{Host: "h", PID: 1}, Autounlock: true, Lease: 10_000,
 	}
 }
 
 // hold takes the lock, and carries out the steps, which are words.
-func (b *jobBench) hold(a Acquire, steps string) {
+func (b *jobBench) hold(a schema.Acquire, steps string) {
 	b.Helper()
 	a.SignsOff = strings.HasPrefix(steps, "promise")
 	f := b.do(a).Fence
-	release := func(exit Exit) Command { return Release{Owner: a.Owner, Locks: a.Locks, Fence: f, Exit: exit} }
+	release := func(exit schema.Exit) schema.Command {
+		return schema.Release{Owner: a.Owner, Locks: a.Locks, Fence: f, Exit: exit}
+	}
 	for step := range strings.FieldsSeq(strings.TrimPrefix(steps, "promise")) {
 		if step == "expire" {
 			b.now += a.Lease
 		}
-		b.do(map[string]Command{
-			"died": NoteExit{Fence: f, Died: true}, "left": NoteExit{Owner: a.Owner, Fence: f}, "stranger": NoteExit{Owner: "bob", Fence: f},
-			"gone": ProcessGone{Process: a.Process, Fences: []Fence{f}}, "break": Break{Fence: f, By: "root"}, "expire": Tick{},
-			"release": release(ExitUnknown), "undo": release(a.Undone()), "dead": release(ExitDied), "0": release(Exited(0)), "1": release(Exited(1)),
-			"lapsed": release(Exited(statusLost)),
+		b.do(map[string]schema.Command{
+			"died": schema.NoteExit{Fence: f, Died: true}, "left": schema.NoteExit{Owner: a.Owner, Fence: f}, "stranger": schema.NoteExit{Owner: "bob", Fence: f},
+			"gone": schema.ProcessGone{Process: a.Process, Fences: []schema.Fence{f}}, "break": schema.Break{Fence: f, By: "root"}, "expire": schema.Tick{},
+			"release": release(schema.ExitUnknown), "undo": release(a.Undone()), "dead": release(schema.ExitDied), "0": release(schema.Exited(0)), "1": release(schema.Exited(1)),
+			"lapsed": release(schema.Exited(schema.StatusLost)),
 		}[step])
 	}
 	if b.m.Hold(f) != nil {
@@ -49,7 +53,7 @@ func TestEndsOfANamedHolderWithoutAStatus(t *testing.T) {
 		"1, release": "1", "1, left gone": "1", "dead, 1, release": "2", "1, dead, release": "1", "1, dead, dead, release, release": "2",
 	} {
 		t.Run(holds, func(t *testing.T) {
-			b := newJobBench(t, FormatDeaths)
+			b := newJobBench(t, schema.FormatDeaths)
 			for steps := range strings.SplitSeq(holds, ", ") {
 				a := libraryRequest()
 				a.Record = strings.Contains(steps, "gone ") // a late release finds only a run
@@ -69,30 +73,30 @@ func TestEndsOfANamedHolderWithoutAStatus(t *testing.T) {
 }
 
 func TestNamedGuestFailsIfTheEndOfItsParentEndsIt(t *testing.T) {
-	for format, want := range map[uint64]string{FormatDeaths - 1: "", FormatDeaths: "db:ann::1"} {
+	for format, want := range map[uint64]string{schema.FormatDeaths - 1: "", schema.FormatDeaths: "db:ann::1"} {
 		b := newJobBench(t, format)
 		guest, pass := b.underReservation(libraryRequest())
 		b.do(guest)
-		b.do(Unreserve{Pass: pass, By: "pipeline"})
+		b.do(schema.Unreserve{Pass: pass, By: "pipeline"})
 		b.now += guest.Lease
-		b.do(Tick{})
+		b.do(schema.Tick{})
 		b.wantOpen(want)
 	}
 }
 
 func TestDeathOfAJobThatOffersATicketIsAFailure(t *testing.T) {
 	for steps, want := range map[string]string{"died gone": "db:ann::1", "promise gone": "db:ann::1", "promise left gone": ""} {
-		b := newJobBench(t, FormatDeaths)
+		b := newJobBench(t, schema.FormatDeaths)
 		a := libraryRequest()
-		a.Notice, a.Guests, a.Terms = 5000, true, &Terms{Pass: Pass{Seal: Seal{1}}}
+		a.Notice, a.Guests, a.Terms = 5000, true, &schema.Terms{Pass: schema.Pass{Seal: schema.Seal{1}}}
 		b.hold(a, steps)
 		b.wantOpen(want)
 	}
 }
 
 func TestLateDeathReachesTheRuns(t *testing.T) {
-	for name, want := range map[string]Exit{"export": ExitDied, "": ExitUnknown} {
-		b := newJobBench(t, FormatDeaths)
+	for name, want := range map[string]schema.Exit{"export": schema.ExitDied, "": schema.ExitUnknown} {
+		b := newJobBench(t, schema.FormatDeaths)
 		a := libraryRequest()
 		a.Call.Name, a.Record = name, true
 		b.hold(a, "gone dead")
@@ -103,38 +107,38 @@ func TestLateDeathReachesTheRuns(t *testing.T) {
 }
 
 func TestReleaseClosesDeathsUnderEveryLockOfItsChoice(t *testing.T) {
-	b := newJobBench(t, FormatDeaths)
+	b := newJobBench(t, schema.FormatDeaths)
 	a := libraryRequest()
 	a.Locks = []string{"db", "spare"}
 	b.hold(a, "dead")
 	b.wantOpen("db:ann::1")
-	b.do(Acquire{Owner: "bob", Locks: []string{"db"}})
+	b.do(schema.Acquire{Owner: "bob", Locks: []string{"db"}})
 	b.hold(a, "release")
 	b.wantOpen("")
 }
 
 func TestRefusedWaiterHasFailedOnceWithOrWithoutItsReport(t *testing.T) {
 	for _, how := range []string{"its parent ends", "its pool shrinks"} {
-		for format, want := range map[uint64]string{FormatDeaths - 1: "", FormatDeaths: "db:ann::1"} {
+		for format, want := range map[uint64]string{schema.FormatDeaths - 1: "", schema.FormatDeaths: "db:ann::1"} {
 			b := newJobBench(t, format)
 			a := jobRequest("ann", "export", "db")
-			a.ID, a.Call, a.Block = RequestID{1}, Call{Name: "export", Digest: 7}, true
-			a.Mode, a.Slots, a.Terms = Slots, 2, &Terms{Take: 2}
-			var refusal Command = SetSlots{Lock: "db", Count: 1}
-			terms := Terms{Take: 2, Reason: "test", Pass: Pass{Seal: Seal{1}}}
-			parent := b.do(Acquire{Owner: "pipeline", Locks: a.Locks, Mode: Slots, Slots: 2, Limit: aDay, Extras: Extras{Terms: &terms}})
+			a.ID, a.Call, a.Block = schema.RequestID{1}, schema.Call{Name: "export", Digest: 7}, true
+			a.Mode, a.Slots, a.Terms = schema.Slots, 2, &schema.Terms{Take: 2}
+			var refusal schema.Command = schema.SetSlots{Lock: "db", Count: 1}
+			terms := schema.Terms{Take: 2, Reason: "test", Pass: schema.Pass{Seal: schema.Seal{1}}}
+			parent := b.do(schema.Acquire{Owner: "pipeline", Locks: a.Locks, Mode: schema.Slots, Slots: 2, Limit: aDay, Extras: schema.Extras{Terms: &terms}})
 			if how == "its parent ends" {
-				a.Terms.Pass = Pass{parent.Fence, Seal{1}}
-				b.do(Acquire{Owner: "bob", Locks: a.Locks, Mode: Slots, Slots: 2, Extras: Extras{Terms: a.Terms}})
-				refusal = Unreserve{Pass: a.Terms.Pass, By: "pipeline"}
+				a.Terms.Pass = schema.Pass{Fence: parent.Fence, Seal: schema.Seal{1}}
+				b.do(schema.Acquire{Owner: "bob", Locks: a.Locks, Mode: schema.Slots, Slots: 2, Extras: schema.Extras{Terms: a.Terms}})
+				refusal = schema.Unreserve{Pass: a.Terms.Pass, By: "pipeline"}
 			}
-			if r := b.do(a); r.Code != Queued {
+			if r := b.do(a); r.Code != schema.Queued {
 				t.Fatalf("%s: %+v", how, r)
 			}
 			b.do(refusal)
 			b.wantOpen(want)
-			report := a.GiveUp(Ask{}, 0)
-			report.Exit = Unstarted(76)
+			report := a.GiveUp(schema.Ask{}, 0)
+			report.Exit = schema.Unstarted(76)
 			b.do(report)
 			b.wantOpen("db:ann::1")
 		}
@@ -142,10 +146,10 @@ func TestRefusedWaiterHasFailedOnceWithOrWithoutItsReport(t *testing.T) {
 }
 
 func TestNoteOfAnExitEndsNoHold(t *testing.T) {
-	b := newJobBench(t, FormatDeaths)
+	b := newJobBench(t, schema.FormatDeaths)
 	f := b.do(libraryRequest()).Fence
-	b.do(NoteExit{Fence: f, Died: true})
-	b.do(NoteExit{Fence: f})
+	b.do(schema.NoteExit{Fence: f, Died: true})
+	b.do(schema.NoteExit{Fence: f})
 	b.wantOpen("")
 	if b.m.Hold(f) == nil {
 		t.Error("the hold has ended")
@@ -153,11 +157,11 @@ func TestNoteOfAnExitEndsNoHold(t *testing.T) {
 }
 
 func TestOnlyTheSameJobClosesADeath(t *testing.T) {
-	b := newJobBench(t, FormatDeaths)
+	b := newJobBench(t, schema.FormatDeaths)
 	b.hold(libraryRequest(), "dead")
 	otherName, otherUser, unnamed := libraryRequest(), libraryRequest(), libraryRequest()
 	otherName.Call.Name, otherUser.Owner, unnamed.Call.Name, unnamed.Record = "import", "h_1_bob", "", true
-	for _, a := range []Acquire{otherName, otherUser, unnamed} {
+	for _, a := range []schema.Acquire{otherName, otherUser, unnamed} {
 		b.hold(a, "release")
 	}
 	b.hold(unnamed, "dead")
@@ -167,40 +171,40 @@ func TestOnlyTheSameJobClosesADeath(t *testing.T) {
 }
 
 func TestDeathsCountOnlyFromTheirFormatOn(t *testing.T) {
-	b := newJobBench(t, FormatDeaths-1)
+	b := newJobBench(t, schema.FormatDeaths-1)
 	b.hold(libraryRequest(), "break")
 	b.hold(libraryRequest(), "died gone")
 	b.wantOpen("")
 }
 
 func TestSavedJobIsOpenUntilItIsContinued(t *testing.T) {
-	for format, want := range map[uint64]string{FormatDeaths - 1: "", FormatDeaths: "db:ann::1"} {
+	for format, want := range map[uint64]string{schema.FormatDeaths - 1: "", schema.FormatDeaths: "db:ann::1"} {
 		b := newJobBench(t, format)
 		a := jobRequest("ann", "sim", "db")
-		a.Job.Resumes, a.Call = true, Call{Name: "sim", Digest: 7}
-		b.run(a, 0, ExitSaved)
-		b.run(a, 0, ExitSaved)
-		b.hold(Acquire{Owner: a.Owner, Locks: a.Locks, Call: a.Call}, "release")
+		a.Job.Resumes, a.Call = true, schema.Call{Name: "sim", Digest: 7}
+		b.run(a, 0, schema.ExitSaved)
+		b.run(a, 0, schema.ExitSaved)
+		b.hold(schema.Acquire{Owner: a.Owner, Locks: a.Locks, Call: a.Call}, "release")
 		b.wantOpen(want)
-		b.run(a, 0, Exited(0))
+		b.run(a, 0, schema.Exited(0))
 		b.wantOpen("")
 	}
 }
 
 func TestWrongDateDoesNotSilenceASchedule(t *testing.T) {
-	const right, aMinute = 20_000 * aDay, Millis(60_000)
-	for name, wrong := range map[string]Millis{"years ago": right - 4000*aDay, "last month": right - 30*aDay, "next month": right + 30*aDay, "in years": right + 4000*aDay} {
+	const right, aMinute = 20_000 * aDay, schema.Millis(60_000)
+	for name, wrong := range map[string]schema.Millis{"years ago": right - 4000*aDay, "last month": right - 30*aDay, "next month": right + 30*aDay, "in years": right + 4000*aDay} {
 		for _, dates := range []string{"wrr", "rwr", "rrw", "rwwr", "wrrrrrrrrrrr", "rrwrrrrrrrrrrr"} {
 			for _, format := range []uint64{formatDates - 1, formatDates} {
 				b := newJobBench(t, format)
 				a := jobRequest("ann", "sync", "db")
 				a.Once = aMinute
 				for _, date := range dates {
-					b.now, b.wall = b.now+aMinute, map[rune]Millis{'r': right, 'w': wrong}[date]
-					b.run(a, 0, Exited(0))
+					b.now, b.wall = b.now+aMinute, map[rune]schema.Millis{'r': right, 'w': wrong}[date]
+					b.run(a, 0, schema.Exited(0))
 				}
 				b.wall = right
-				b.do(UseFormat{formatDates})
+				b.do(schema.UseFormat{Format: formatDates})
 				s := b.m.Schedules()[0]
 				if s.IsOverdue(b.m.unix) || !s.IsOverdue(b.m.unix+anHour) {
 					t.Errorf("%s, runs %s in format %d: %+v at %d", name, dates, format, s, b.m.unix)
@@ -216,7 +220,7 @@ func TestServersThatAreOffAtNightKeepAMonthlyPeriod(t *testing.T) {
 	a.Once = aDay
 	for range 3 {
 		b.now, b.wall = b.now+8*aDay, b.wall+22*aDay
-		b.run(a, 0, Exited(0))
+		b.run(a, 0, schema.Exited(0))
 	}
 	s := b.m.Schedules()[0]
 	if s.IsOverdue(b.m.unix + 30*aDay) {

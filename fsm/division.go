@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // division is to the parts of a hold what a pool is to the holders of a lock: it sums up the parts of one
@@ -17,24 +20,24 @@ type division struct {
 	used  int     // slots
 	taken slotSet // by position among the slots of the divided hold
 
-	silent  [contacts]rankTree // the parts by Contact, except the fresh ones
-	parents rankTree           // the forfeit parts that admit guests
+	silent  [schema.Contacts]rankTree // the parts by Contact, except the fresh ones
+	parents rankTree                  // the forfeit parts that admit guests
 
 	// These fields leave out the waiters that are passed over.
 	lines   []*partLine // by parent
 	queued  int
-	returns bag[Millis] // Wait.Returned
+	returns bag[schema.Millis] // Wait.Returned
 }
 
 type divisionKey struct {
-	divided Fence // see Machine.divided
+	divided schema.Fence // see Machine.divided
 	lock    string
 }
 
-func (h *Hold) isPart() bool { return h.Detail != nil && h.Detail.Part }
+func isPart(h *schema.Hold) bool { return h.Detail != nil && h.Detail.Part }
 
 // parentOf returns the parent of a guest, or nil. A damaged snapshot cannot make it go in circles.
-func (m *Machine) parentOf(h *Hold) *Hold {
+func (m *Machine) parentOf(h *schema.Hold) *schema.Hold {
 	if h.Under() >= h.Fence {
 		return nil
 	}
@@ -43,15 +46,15 @@ func (m *Machine) parentOf(h *Hold) *Hold {
 
 // divided returns the hold whose slots the parts under a parent share. A guest that is no part has no
 // slots of its own, so its parts divide the hold above it.
-func (m *Machine) divided(parent Fence) *Hold {
+func (m *Machine) divided(parent schema.Fence) *schema.Hold {
 	h := m.Hold(parent)
-	for h != nil && h.Under() != 0 && !h.isPart() {
+	for h != nil && h.Under() != 0 && !isPart(h) {
 		h = m.parentOf(h)
 	}
 	return h
 }
 
-func (m *Machine) divisionKey(parent Fence, name string) divisionKey {
+func (m *Machine) divisionKey(parent schema.Fence, name string) divisionKey {
 	if h := m.divided(parent); h != nil {
 		return divisionKey{h.Fence, name}
 	}
@@ -59,7 +62,7 @@ func (m *Machine) divisionKey(parent Fence, name string) divisionKey {
 }
 
 // division returns the division for parts of one lock under a parent. A new one is not in the table yet.
-func (m *Machine) division(parent Fence, name string) *division {
+func (m *Machine) division(parent schema.Fence, name string) *division {
 	key := m.divisionKey(parent, name)
 	if d := m.divisions[key]; d != nil {
 		return d
@@ -85,7 +88,7 @@ func position(stock []uint32, number uint32) uint32 {
 	return uint32(i)
 }
 
-func positions(stock []uint32, numbers slotList) (list slotList) {
+func positions(stock []uint32, numbers schema.SlotList) (list schema.SlotList) {
 	for _, number := range numbers {
 		list = append(list, position(stock, number))
 	}
@@ -96,7 +99,7 @@ func positions(stock []uint32, numbers slotList) (list slotList) {
 func (m *Machine) countPart(c *claim, n int) {
 	h := c.hold
 	for i, name := range h.Locks {
-		d, numbers, stock := m.division(h.Under(), name), h.SlotsOf(i), m.divided(h.Under()).slotsIn(name)
+		d, numbers, stock := m.division(h.Under(), name), h.SlotsOf(i), m.divided(h.Under()).SlotsIn(name)
 		d.parts, d.used = d.parts+n, d.used+n*len(numbers)
 		if len(numbers) == 0 {
 			d.whole += n
@@ -117,37 +120,37 @@ func (m *Machine) countPart(c *claim, n int) {
 // countPartContact is countPart for the indexes by Contact. The part must be in its divisions.
 func (m *Machine) countPartContact(c *claim, n int) {
 	h := c.hold
-	if h.Contact == ContactFresh {
+	if h.Contact == schema.ContactFresh {
 		return
 	}
 	for i, name := range h.Locks {
 		d, s := m.division(h.Under(), name), &c.seats()[i]
-		d.silent[h.Contact].count(h.rank(), s, n)
-		if h.Contact != ContactForfeit {
+		d.silent[h.Contact].count(h.Rank(), s, n)
+		if h.Contact != schema.ContactForfeit {
 			continue
 		}
 		m.markDivisionDirty(d)
 		if h.Detail.Guests {
-			d.parents.count(h.rank(), s, n)
+			d.parents.count(h.Rank(), s, n)
 		}
 	}
 }
 
 // fits reports whether a request can have take slots of a stock of this size, or all of it if take is 0.
 // Parts whose Contact is from or higher count as ended. The stock must have take slots beside the avoided ones.
-func (d *division) fits(take, size int, stock []uint32, avoided slotList, from Contact) bool {
+func (d *division) fits(take, size int, stock []uint32, avoided schema.SlotList, from schema.Contact) bool {
 	others := d.parts
-	for i := from; i < contacts; i++ {
+	for i := from; i < schema.Contacts; i++ {
 		others -= d.silent[i].n
 	}
 	if others == 0 || take == 0 || d.whole > 0 {
 		return others == 0 && take <= size
 	}
 	free, _ := slices.BinarySearch(d.taken.appendFree(nil, take, positions(stock, avoided)), uint32(size))
-	for i := from; i < contacts; i++ {
-		for s := d.silent[i].first(); s != nil && free < take; s = d.silent[i].after(s.claim.hold.rank()) {
-			for _, number := range s.claim.hold.slotsIn(d.key.lock) {
-				if int(position(stock, number)) < size && !avoided.has(number) { // the count may have fallen
+	for i := from; i < schema.Contacts; i++ {
+		for s := d.silent[i].first(); s != nil && free < take; s = d.silent[i].after(s.claim.hold.Rank()) {
+			for _, number := range s.claim.hold.SlotsIn(d.key.lock) {
+				if int(position(stock, number)) < size && !avoided.Has(number) { // the count may have fallen
 					free++
 				}
 			}
@@ -160,20 +163,20 @@ func (d *division) fits(take, size int, stock []uint32, avoided slotList, from C
 func (m *Machine) checkDivisions() error {
 	fresh := &Machine{format: formatParts, holds: m.holds, divisions: map[divisionKey]*division{}, parts: map[partQueue]*partLine{}}
 	var all []divisionKey
-	note := func(parent Fence, locks []string) {
+	note := func(parent schema.Fence, locks []string) {
 		for _, name := range locks {
 			all = append(all, fresh.divisionKey(parent, name))
 		}
 	}
 	for _, c := range m.holds.claims {
-		if c.hold.isPart() {
+		if isPart(c.hold) {
 			fresh.countPart(c, 1)
 			fresh.countPartContact(c, 1)
 			note(c.hold.Under(), c.locks())
 		}
 	}
 	for _, c := range m.waits.claims {
-		if parent := c.wait.Request.parent(); parent != 0 {
+		if parent := c.wait.Request.Parent(); parent != 0 {
 			fresh.countPartWaiter(c, 1)
 			note(parent, c.locks())
 		}
@@ -194,9 +197,9 @@ func (m *Machine) checkDivisions() error {
 		}
 		switch {
 		case numbers != want.used || want.whole > 0 && want.parts > 1:
-			return fmt.Errorf("I30: parts of fence %d overlap in %s", want.key.divided, brief(want.key.lock))
+			return fmt.Errorf("I30: parts of fence %d overlap in %s", want.key.divided, wire.Brief(want.key.lock))
 		case !cmp.Or(m.divisions[want.key], &division{}).equal(want):
-			return fmt.Errorf("I8: the parts of fence %d are miscounted in %s", want.key.divided, brief(want.key.lock))
+			return fmt.Errorf("I8: the parts of fence %d are miscounted in %s", want.key.divided, wire.Brief(want.key.lock))
 		}
 	}
 	return nil

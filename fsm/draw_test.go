@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // drawer makes random valid commands. It finds the kinds in the table of commands, their fields by reflection, and
@@ -15,7 +17,7 @@ import (
 type drawer struct {
 	*rand.Rand
 	script  *script
-	earlier []Command
+	earlier []schema.Command
 
 	// Large values make all later snapshots slow, so a log gets them late.
 	stretches, stretchesLists bool
@@ -25,7 +27,7 @@ type drawer struct {
 
 // commandTypes returns the type of each kind.
 func commandTypes() (types []reflect.Type) {
-	for _, c := range Kinds() {
+	for _, c := range schema.Kinds() {
 		if c != nil {
 			types = append(types, reflect.TypeOf(c))
 		}
@@ -47,14 +49,14 @@ func oneOf[T any](d *drawer, list ...T) T { return list[d.Intn(len(list))] }
 
 // command returns a command of the script, which reaches deep states, or one of the given types, or a recent one.
 // Often it then changes some fields.
-func (d *drawer) command(types []reflect.Type) Command {
+func (d *drawer) command(types []reflect.Type) schema.Command {
 	d.chooseSubjects()
-	var c Command
-	for Validate(c) != nil {
+	var c schema.Command
+	for schema.Validate(c) != nil {
 		switch n := d.Intn(10); {
 		case n < 3:
 			c = vary(d.script.proposal().Command, d.script.table, d.Rand)
-		case n < 6 && slices.Contains(types, reflect.TypeFor[OrderReport]()):
+		case n < 6 && slices.Contains(types, reflect.TypeFor[schema.OrderReport]()):
 			c = d.script.order()
 		case n < 5 && d.script.parts:
 			c = divide(d.script.table, d.Rand)
@@ -74,8 +76,8 @@ func (d *drawer) command(types []reflect.Type) Command {
 			change(v, path, f)
 		}
 	})
-	c = v.Interface().(Command)
-	if note, ok := c.(NoteWarning); ok && note.Writes != nil && note.Fence%2 == 0 { // a redraw rarely leaves such a note valid
+	c = v.Interface().(schema.Command)
+	if note, ok := c.(schema.NoteWarning); ok && note.Writes != nil && note.Fence%2 == 0 { // a redraw rarely leaves such a note valid
 		writes := *note.Writes
 		writes.Incomplete = true
 		note.Writes = &writes
@@ -99,7 +101,7 @@ func (d *drawer) chooseSubjects() {
 	}
 	if len(m.holds.claims) > 0 && !d.oneIn(4) {
 		h := oneOf(d, m.holds.claims...).hold
-		add(*h, h.Details(), h.Process, h.Details().Pass, Selection{Lock: h.Locks[0]})
+		add(*h, h.Details(), h.Process, h.Details().Pass, schema.Selection{Lock: h.Locks[0]})
 	}
 	if len(d.earlier) > 0 {
 		add(oneOf(d, d.earlier...))
@@ -107,18 +109,20 @@ func (d *drawer) chooseSubjects() {
 }
 
 // ofType returns nil if it finds no valid command.
-func (d *drawer) ofType(t reflect.Type) Command {
+func (d *drawer) ofType(t reflect.Type) schema.Command {
 	for range 100 {
 		v := reflect.New(t).Elem()
 		d.fill(v, "", 1+d.Intn(4))
 		if isValid(v) {
-			return v.Interface().(Command)
+			return v.Interface().(schema.Command)
 		}
 	}
 	return nil
 }
 
-func isValid(command reflect.Value) bool { return Validate(command.Interface().(Command)) == nil }
+func isValid(command reflect.Value) bool {
+	return schema.Validate(command.Interface().(schema.Command)) == nil
+}
 
 // fill gives v a usual value. Of a struct, it sets one field in sparse.
 func (d *drawer) fill(v reflect.Value, name string, sparse int) {
@@ -205,11 +209,11 @@ func (d *drawer) stretch(command reflect.Value, _ string, f reflect.Value) {
 	switch {
 	case f.Kind() == reflect.String:
 		start, filler := oneOf(d, "", f.String()), oneOf(d, "x", "x", "x", "\xff", "/")
-		longest(2*MaxCommand, func(n int) { f.SetString(start + strings.Repeat(filler, n)) })
+		longest(2*schema.MaxCommand, func(n int) { f.SetString(start + strings.Repeat(filler, n)) })
 	case f.Kind() == reflect.Slice && f.Len() > 0 && d.stretchesLists:
 		first := f.Index(0).Interface()
 		list := reflect.Append(reflect.Zero(f.Type()), editable(first))
-		longest(4*MaxNamed, func(n int) {
+		longest(4*schema.MaxNamed, func(n int) {
 			for list.Len() <= n {
 				list = reflect.Append(list, numbered(first, list.Len()))
 			}

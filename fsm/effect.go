@@ -1,134 +1,136 @@
 package fsm
 
+import "github.com/lockerd/lockerd/fsm/schema"
+
 // effect carries out a valid command.
-func (m *Machine) effect(ask Ask, c Command) Result {
+func (m *Machine) effect(ask schema.Ask, c schema.Command) schema.Result {
 	switch c := c.(type) {
-	case Acquire:
+	case schema.Acquire:
 		return m.acquire(ask, c)
-	case Release:
+	case schema.Release:
 		return m.release(c)
-	case Withdraw:
+	case schema.Withdraw:
 		return m.withdraw(c)
-	case Break:
+	case schema.Break:
 		return m.breakLocks(c)
-	case ProcessGone:
+	case schema.ProcessGone:
 		return m.processGone(c)
-	case Renew:
+	case schema.Renew:
 		return m.renew(ask, c)
-	case Tick:
-		return Result{}
-	case NodeJoin:
+	case schema.Tick:
+		return schema.Result{}
+	case schema.NodeJoin:
 		return m.nodeJoin(c)
-	case NodeGone:
+	case schema.NodeGone:
 		return m.nodeGone(c)
-	case NodesAway:
+	case schema.NodesAway:
 		return m.nodesAway(c)
-	case NodesBack:
+	case schema.NodesBack:
 		return m.nodesBack(c.Nodes...)
-	case RemoveServer:
+	case schema.RemoveServer:
 		return m.removeServer(c)
-	case Suspend:
+	case schema.Suspend:
 		return m.suspend(c)
-	case Resume:
+	case schema.Resume:
 		return m.resume(ask, c)
-	case UseFormat:
+	case schema.UseFormat:
 		return m.useFormat(c)
-	case RevokeToken:
+	case schema.RevokeToken:
 		return m.revokeToken(c)
-	case Pause:
+	case schema.Pause:
 		return m.pause(c)
-	case Unpause:
+	case schema.Unpause:
 		return m.unpause(c)
-	case PauseSlots:
+	case schema.PauseSlots:
 		return m.pauseSlots(c)
-	case UnpauseSlots:
+	case schema.UnpauseSlots:
 		return m.unpauseSlots(c)
-	case ReclaimSlots:
+	case schema.ReclaimSlots:
 		return m.reclaimSlots(c)
-	case Move:
+	case schema.Move:
 		return m.move(c)
-	case KeptBy:
+	case schema.KeptBy:
 		return m.keptBy(c)
-	case Vouch:
+	case schema.Vouch:
 		return m.vouch(c)
-	case Reprieve:
+	case schema.Reprieve:
 		return m.reprieve()
-	case NoteHosts:
+	case schema.NoteHosts:
 		return m.noteHosts(c)
-	case Forget:
+	case schema.Forget:
 		return m.forget(c)
-	case OrderOpen:
+	case schema.OrderOpen:
 		return m.orderOpen(ask, c)
-	case OrderReport:
+	case schema.OrderReport:
 		return m.orderReport(c)
-	case OrderEnd:
+	case schema.OrderEnd:
 		return m.orderEnd(c)
-	case SetSlots:
+	case schema.SetSlots:
 		return m.setSlots(c)
-	case Reserve:
+	case schema.Reserve:
 		return m.reserve(c.Pass, nil)
-	case Unreserve:
+	case schema.Unreserve:
 		return m.unreserve(c)
-	case FindDeadlocks:
+	case schema.FindDeadlocks:
 		return m.findDeadlocks()
-	case Note:
+	case schema.Note:
 		return m.note(c)
-	case NodeReturned:
+	case schema.NodeReturned:
 		m.nodeReturned(ask.Node)
-		return Result{}
-	case RenewHolds:
+		return schema.Result{}
+	case schema.RenewHolds:
 		return m.renewHolds(c)
-	case Reclaim:
+	case schema.Reclaim:
 		return m.reclaim(c)
-	case Cancel:
+	case schema.Cancel:
 		return m.cancel(c)
-	case Extend:
+	case schema.Extend:
 		return m.extend(c)
-	case HangUp:
+	case schema.HangUp:
 		return m.hangUp(c)
-	case NoteTies:
+	case schema.NoteTies:
 		return m.noteTies(c)
-	case NoteHadTies:
+	case schema.NoteHadTies:
 		return m.noteHadTies(c)
-	case NoteChild:
+	case schema.NoteChild:
 		return m.noteChild(c)
-	case NoteExit:
+	case schema.NoteExit:
 		return m.noteExit(c)
-	case Unsure:
+	case schema.Unsure:
 		return m.unsure(c)
-	case Settle:
+	case schema.Settle:
 		return m.settle(c)
-	case NoteOutside:
+	case schema.NoteOutside:
 		return m.noteOutside(c)
-	case NoteWarning:
+	case schema.NoteWarning:
 		return m.noteWarning(c)
-	case NoteCheckpoint:
+	case schema.NoteCheckpoint:
 		return m.noteCheckpoint(c)
-	case Vacate:
+	case schema.Vacate:
 		return m.vacate(c)
-	case Stay:
+	case schema.Stay:
 		return m.stay(c)
-	case NoteGone:
+	case schema.NoteGone:
 		return m.noteGone(c)
-	case Synced:
+	case schema.Synced:
 		return m.synced(c)
-	case Output:
+	case schema.Output:
 		if c.User == "" && c.Key == 0 {
-			return Result{}
+			return schema.Result{}
 		}
 		return m.output(c)
-	case SetMemory:
+	case schema.SetMemory:
 		return m.setMemory(c)
-	case DropSchedules:
+	case schema.DropSchedules:
 		return m.dropSchedules(c)
-	case GiveUp:
-		if c.FailedCall == (FailedCall{}) {
+	case schema.GiveUp:
+		if c.FailedCall == (schema.FailedCall{}) {
 			return m.giveUp(c)
 		}
 		return m.failCall(c)
-	case Dismiss:
+	case schema.Dismiss:
 		return m.dismissJobs(c)
-	case Reopen:
+	case schema.Reopen:
 		return m.reopen(c)
 	}
 	return refused(noRule)

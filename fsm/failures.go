@@ -3,17 +3,13 @@ package fsm
 import (
 	"cmp"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
-
-// This file alone decides what opens and what closes a failure: see Machine.opens and remedy.closes. The file samejob.go
-// finds the jobs that a run concerns, and failures_counted.go keeps the rules of the formats without a ledger.
-
-// formatLedger is the first format in which a job with a Call has a ledger, and which has FailedCall.Spare.
-const formatLedger = 13
 
 const (
 	// A user has seen the failure of an attended run that took less than seenWithin, or that Ctrl-C has ended.
-	seenWithin        = Millis(60_000)
+	seenWithin        = schema.Millis(60_000)
 	statusInterrupted = 130
 
 	// These are the bounds of a ledger's two lists.
@@ -23,13 +19,13 @@ const (
 
 // opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
 func (r *JobRun) opens() bool {
-	return r.Saved() || r.Verdict() == VerdictFailed && r.isNews()
+	return r.Saved() || r.Verdict() == schema.VerdictFailed && r.isNews()
 }
 
 func (r *JobRun) isNews() bool {
 	status, _ := r.Exit.Status()
 	seen := r.Job.Attended && (r.Waited+r.Took < seenWithin || status == statusInterrupted)
-	return !seen && r.Cause != CauseReplaced
+	return !seen && r.Cause != schema.CauseReplaced
 }
 
 // formatStatuses is the first format in which a named job needs an exit status to be in order.
@@ -37,12 +33,12 @@ const formatStatuses = 15
 
 // owesStatus reports whether a run without a verdict is an open failure.
 func (m *Machine) owesStatus(r *JobRun) bool {
-	return m.format >= formatStatuses && r.Call.Name != "" && r.Cause.class() != resumed
+	return m.format >= formatStatuses && r.Call.Name != "" && r.Cause.Class() != schema.Resumed
 }
 
 // opens is JobRun.opens with the rule of formatStatuses.
 func (m *Machine) opens(r *JobRun) bool {
-	lacksStatus := r.Verdict() == VerdictUnknown && m.owesStatus(r) && r.isNews()
+	lacksStatus := r.Verdict() == schema.VerdictUnknown && m.owesStatus(r) && r.isNews()
 	return r.opens() || lacksStatus
 }
 
@@ -82,7 +78,7 @@ func (r remedy) closes(f openFailure) bool {
 		return f.count == 1 && f.last.Fence == r.run.Fence
 	case byNewGrant:
 		isOneCall := f.last.request == r.run.request && !r.run.repeats(f.last) // the calls of --for share their id
-		return f.count == 1 && isOneCall && f.last.Exit == ExitUnknown && f.fence != 0 && f.fence < r.run.Fence
+		return f.count == 1 && isOneCall && f.last.Exit == schema.ExitUnknown && f.fence != 0 && f.fence < r.run.Fence
 	case byContact, byDismissal:
 		return true
 	}
@@ -108,14 +104,14 @@ func sequelRemedy(run *JobRun, restored bool) (r remedy, exists bool) {
 // endsCleanly reports whether the holder has come to its own end, and has told no result. Only a named job can die,
 // so any end of another job's process will do.
 func (m *Machine) endsCleanly(r *JobRun) bool {
-	if !r.strict || r.Verdict() != VerdictUnknown || m.owesStatus(r) {
+	if !r.strict || r.Verdict() != schema.VerdictUnknown || m.owesStatus(r) {
 		return false
 	}
-	released := r.Cause == CauseOwner && r.Exit == ExitUnknown
+	released := r.Cause == schema.CauseOwner && r.Exit == schema.ExitUnknown
 	if r.Call.Name == "" {
-		return m.hasLedger(r) && (released || r.Cause == CauseProcessGone)
+		return m.hasLedger(r) && (released || r.Cause == schema.CauseProcessGone)
 	}
-	return released || r.Exit == ExitLeft
+	return released || r.Exit == schema.ExitLeft
 }
 
 // A ledger lets each failure of a job close by itself. It is never changed.
@@ -128,12 +124,12 @@ type ledger struct {
 type openFailure struct {
 	last  *JobRun
 	count uint64
-	since Millis // the Unix time of the first one
+	since schema.Millis // the Unix time of the first one
 
-	fence        Fence  // the highest among the runs
-	called       Millis // the latest JobRun.steadyCall among the calls that had no hold, and were no spares
-	needsSuccess bool   // a clean end is not enough
-	spare        bool   // all are waits of spares on one host
+	fence        schema.Fence  // the highest among the runs
+	called       schema.Millis // the latest JobRun.steadyCall among the calls that had no hold, and were no spares
+	needsSuccess bool          // a clean end is not enough
+	spare        bool          // all are waits of spares on one host
 }
 
 func failureOf(run *JobRun) openFailure {
@@ -141,7 +137,7 @@ func failureOf(run *JobRun) openFailure {
 	if run.Fence == 0 && !run.spare {
 		f.called = run.steadyCall
 	}
-	neverRan := run.Fence == 0 || run.Exit.unstarted()
+	neverRan := run.Fence == 0 || run.Exit.Unstarted()
 	if neverRan {
 		f.needsSuccess = run.Job.Reports
 	} else {
@@ -152,7 +148,7 @@ func failureOf(run *JobRun) openFailure {
 
 // precedes reports whether a run is new enough to have done the failed work. A run without a Call has no time of its request.
 func (f openFailure) precedes(run *JobRun) bool {
-	return f.fence <= run.Fence && (f.called <= run.steadyCall || !run.Call.stated())
+	return f.fence <= run.Fence && (f.called <= run.steadyCall || !run.Call.Stated())
 }
 
 // join returns an entry that closes only when both would.
@@ -171,7 +167,7 @@ func (f openFailure) resembles(other openFailure) bool {
 
 // awaitsStatus reports whether the entry is one run, whose promised status may still come.
 func (f openFailure) awaitsStatus() bool {
-	return f.count == 1 && f.fence != 0 && f.last.Job.Reports && f.last.Exit == ExitUnknown
+	return f.count == 1 && f.fence != 0 && f.last.Job.Reports && f.last.Exit == schema.ExitUnknown
 }
 
 // shorten joins the oldest two entries that resemble each other, or else the oldest two. The last entry stays by
@@ -204,7 +200,9 @@ func shorten(open []openFailure) []openFailure {
 	return join(joinable[0], joinable[1])
 }
 
-func (m *Machine) hasLedger(run *JobRun) bool { return m.format >= formatLedger && run.Call.stated() }
+func (m *Machine) hasLedger(run *JobRun) bool {
+	return m.format >= schema.FormatLedger && run.Call.Stated()
+}
 
 // entries returns the job's ledger, which may be empty.
 func (j *JobResult) entries() ledger {
@@ -238,7 +236,7 @@ func (j *JobResult) setOpenFailures(open []openFailure) {
 }
 
 // addFailure opens a failure if the run is one. The caller must call trimResults.
-func (m *Machine) addFailure(id JobID, run *JobRun) {
+func (m *Machine) addFailure(id schema.JobID, run *JobRun) {
 	if !m.opens(run) {
 		return
 	}
@@ -265,7 +263,7 @@ func (m *Machine) isLatest(run, other *JobRun) bool {
 }
 
 // closeFailures applies a remedy to one result, and reports whether it has closed a failure.
-func (m *Machine) closeFailures(id JobID, r remedy) bool {
+func (m *Machine) closeFailures(id schema.JobID, r remedy) bool {
 	j := m.results.get(id)
 	failure, before := j.Failure, j.Failures
 	var closed []openFailure
@@ -281,11 +279,11 @@ func (m *Machine) closeFailures(id JobID, r remedy) bool {
 	}
 	m.results.put(j)
 	if r.isFinal() && len(closed) > 0 {
-		m.results.rememberClosed(id.summary(), closed)
+		m.results.rememberClosed(id.Summary(), closed)
 	}
 	isCleanEnd := r.kind == byCleanEnd || r.kind == byNewGrant && m.endsCleanly(r.run)
 	if isCleanEnd && j.Failure == nil && !failure.Job.Reports {
-		m.results.expectNoFirstSuccess(id.summary())
+		m.results.expectNoFirstSuccess(id.Summary())
 	}
 	return true
 }
@@ -307,7 +305,7 @@ func (j *JobResult) closeEntries(r remedy) (closed []openFailure) {
 }
 
 // expectNoFirstSuccess keeps monitors from waiting for a job that reports no status.
-func (rs *results) expectNoFirstSuccess(summary JobID) {
+func (rs *results) expectNoFirstSuccess(summary schema.JobID) {
 	j := rs.get(summary)
 	if j.Expected && j.Success == nil {
 		j.Expected = false
@@ -315,7 +313,7 @@ func (rs *results) expectNoFirstSuccess(summary JobID) {
 	}
 }
 
-func (rs *results) rememberClosed(summary JobID, closed []openFailure) {
+func (rs *results) rememberClosed(summary schema.JobID, closed []openFailure) {
 	j := rs.get(summary)
 	j.Last = cmp.Or(j.Last, closed[len(closed)-1].last) // a lost waiter leaves no summary
 	requests := slices.Clone(j.entries().closed)
@@ -329,7 +327,7 @@ func (rs *results) rememberClosed(summary JobID, closed []openFailure) {
 }
 
 // forgetClosed lets a request fail again, because its client has repeated it.
-func (rs *results) forgetClosed(summary JobID, request uint64) {
+func (rs *results) forgetClosed(summary schema.JobID, request uint64) {
 	j := rs.get(summary)
 	l := j.entries()
 	if slices.Contains(l.closed, request) {
@@ -340,8 +338,8 @@ func (rs *results) forgetClosed(summary JobID, request uint64) {
 }
 
 // inLedger reports whether a job's ledger has the failure of a request, open or closed.
-func (rs *results) inLedger(job JobID, request uint64) bool {
-	own, summary := rs.get(job), rs.get(job.summary())
+func (rs *results) inLedger(job schema.JobID, request uint64) bool {
+	own, summary := rs.get(job), rs.get(job.Summary())
 	isOpen := slices.ContainsFunc(own.entries().open, func(f openFailure) bool { return f.last.request == request && f.last.Fence == 0 })
 	return request != 0 && isOpen || slices.Contains(summary.entries().closed, request)
 }

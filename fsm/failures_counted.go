@@ -2,11 +2,11 @@ package fsm
 
 import "cmp"
 
-// Below formatLedger, and for runs without a Call, a result only counts its failures, and knows the last two. The last
+// Below FormatLedger, and for runs without a Call, a result only counts its failures, and knows the last two. The last
 // one decides for all of them. These rules must not change, because logs are replayed.
 
 func (j *JobResult) countFailure(run *JobRun) {
-	if !run.Call.stated() {
+	if !run.Call.Stated() {
 		j.Failure, j.Failures, j.Since = run, j.Failures+1, cmp.Or(j.Since, run.Ended)
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
@@ -16,18 +17,18 @@ type storyBench struct {
 }
 
 type storyCall struct {
-	Acquire
-	ask    Ask
-	began  Millis
-	fence  Fence
-	report GiveUp
+	schema.Acquire
+	ask    schema.Ask
+	began  schema.Millis
+	fence  schema.Fence
+	report schema.GiveUp
 }
 
 func (b *storyBench) ask(name string, options []string) {
 	has := func(option string) bool { return slices.Contains(options, option) }
 	a := callRequest("deploy", "deploy", "db")
-	a.ID, a.Block, a.Autounlock = RequestID{name[0]}, !has("try"), true
-	a.Process = Process{Host: "h", Boot: "first", PID: int32(name[0])}
+	a.ID, a.Block, a.Autounlock = schema.RequestID{name[0]}, !has("try"), true
+	a.Process = schema.Process{Host: "h", Boot: "first", PID: int32(name[0])}
 	a.Standby, a.Job.Resumes, a.Job.Reports = has("standby"), has("checkpoint"), !has("bare")
 	for _, option := range options {
 		switch option {
@@ -38,18 +39,18 @@ func (b *storyBench) ask(name string, options []string) {
 		case "rebooted":
 			a.Process.Boot = "second"
 		case "shared":
-			a.Mode = Shared
+			a.Mode = schema.Shared
 		case "other":
-			a.Call = Call{Name: "other", Digest: 8}
+			a.Call = schema.Call{Name: "other", Digest: 8}
 		case "unnamed":
 			a.Call.Name = ""
 		}
 	}
 	r := b.do(a)
-	if r.Code == Refused {
+	if r.Code == schema.Refused {
 		b.Fatal(r.Reason)
 	}
-	b.calls[name] = &storyCall{Acquire: a, ask: Ask{1, b.seq}, began: b.now}
+	b.calls[name] = &storyCall{Acquire: a, ask: schema.Ask{Node: 1, Seq: b.seq}, began: b.now}
 }
 
 func (b *storyBench) step(text string) {
@@ -57,11 +58,11 @@ func (b *storyBench) step(text string) {
 	words := strings.Fields(text)
 	switch {
 	case text == "dismiss":
-		b.do(Dismiss{Selection: Selection{Lock: "db"}})
+		b.do(schema.Dismiss{Selection: schema.Selection{Lock: "db"}})
 	case text == "break":
-		b.do(Break{Locks: []string{"db"}, By: "root"})
+		b.do(schema.Break{Locks: []string{"db"}, By: "root"})
 	case text == "upgrade":
-		b.do(UseFormat{formatLedger})
+		b.do(schema.UseFormat{Format: schema.FormatLedger})
 	case words[1] == "asks":
 		b.ask(words[0], words[2:])
 	default:
@@ -74,27 +75,27 @@ func (b *storyBench) end(c *storyCall, verb string) {
 	if h, _ := b.m.Claim(c.ask); h != nil {
 		c.fence = h.Fence
 	}
-	exit, releases := map[string]Exit{"succeeds": Exited(0), "fails": Exited(1), "releases": ExitUnknown, "saves": ExitSaved, "unstarted": Unstarted(127)}[verb]
+	exit, releases := map[string]schema.Exit{"succeeds": schema.Exited(0), "fails": schema.Exited(1), "releases": schema.ExitUnknown, "saves": schema.ExitSaved, "unstarted": schema.Unstarted(127)}[verb]
 	status, reports := map[string]uint8{"signalled": 143, "missing": 127}[verb]
 	switch {
 	case releases && c.fence != 0:
-		b.do(Release{Owner: c.Owner, Locks: c.Locks, Fence: c.fence, Exit: exit})
+		b.do(schema.Release{Owner: c.Owner, Locks: c.Locks, Fence: c.fence, Exit: exit})
 	case verb == "moves":
-		b.do(Suspend{Fence: c.fence, By: "root", Context: "file", ContextID: "id", Ended: true})
-		c.fence = b.do(Resume{Fence: c.fence, ContextID: "id", By: "root", Owner: c.Owner, Process: c.Process, Autounlock: true}).Fence
-		b.do(Renew{Owner: c.Owner, Fence: c.fence})
+		b.do(schema.Suspend{Fence: c.fence, By: "root", Context: "file", ContextID: "id", Ended: true})
+		c.fence = b.do(schema.Resume{Fence: c.fence, ContextID: "id", By: "root", Owner: c.Owner, Process: c.Process, Autounlock: true}).Fence
+		b.do(schema.Renew{Owner: c.Owner, Fence: c.fence})
 	case verb == "vanishes":
-		b.do(ProcessGone{Process: c.Process, Fences: []Fence{c.fence}})
+		b.do(schema.ProcessGone{Process: c.Process, Fences: []schema.Fence{c.fence}})
 	case verb == "echoes":
 		b.do(c.report)
 	case verb == "quits", verb == "lost", reports:
 		c.report = c.GiveUp(c.ask, b.now-c.began)
 		c.report.Lost = verb == "lost"
 		if reports {
-			c.report.Ask, c.report.Exit, c.report.Call.Age = Ask{}, Unstarted(status), uint32(c.report.Waited)
+			c.report.Ask, c.report.Exit, c.report.Call.Age = schema.Ask{}, schema.Unstarted(status), uint32(c.report.Waited)
 		}
 		if verb != "quits" {
-			b.do(Withdraw{c.ask})
+			b.do(schema.Withdraw{Ask: c.ask})
 		}
 		b.do(c.report)
 	default:
@@ -116,7 +117,7 @@ func openAfter(t *testing.T, format uint64, story string) (open uint64) {
 func TestWhatClosesAFailure(t *testing.T) {
 	for _, c := range []struct {
 		story        string // ENDS stands for each way in which a wait fails
-		before, want uint64 // open failures below formatLedger, and with it
+		before, want uint64 // open failures below FormatLedger, and with it
 	}{
 		{"a asks, b asks, b ENDS, a succeeds", 0, 1},
 		{"a asks, b asks, b ENDS, a succeeds, c asks, c succeeds", 0, 0},
@@ -171,7 +172,7 @@ func TestWhatClosesAFailure(t *testing.T) {
 	} {
 		for _, end := range []string{"quits", "lost", "signalled"} {
 			story := strings.ReplaceAll(c.story, "ENDS", end)
-			before, got := openAfter(t, formatLedger-1, story), openAfter(t, formatLedger, story)
+			before, got := openAfter(t, schema.FormatLedger-1, story), openAfter(t, schema.FormatLedger, story)
 			if before != c.before || got != c.want {
 				t.Errorf("%s: got %d and %d open failures, want %d and %d", story, before, got, c.before, c.want)
 			}
@@ -194,8 +195,8 @@ func TestFullLedgerClosesNothingEarly(t *testing.T) {
 			}
 		}
 		story += ", z succeeds" + step(winner, "succeeds")
-		newer, open := uint64(calls-1-winner), openAfter(t, formatLedger, story)
-		if open < newer || newer == 0 && open > 0 || openAfter(t, formatLedger, story+", y asks, y succeeds") > 0 {
+		newer, open := uint64(calls-1-winner), openAfter(t, schema.FormatLedger, story)
+		if open < newer || newer == 0 && open > 0 || openAfter(t, schema.FormatLedger, story+", y asks, y succeeds") > 0 {
 			t.Errorf("%s: %d failures are open, and %d calls were newer", story, open, newer)
 		}
 	}
@@ -212,7 +213,7 @@ func TestLateSuccessesOfManyRunsLeaveNoFailure(t *testing.T) {
 			}
 		}
 		story := strings.Join(steps, ", ")
-		open := openAfter(t, formatLedger, story)
+		open := openAfter(t, schema.FormatLedger, story)
 		if open != 0 {
 			t.Errorf("%s: %d failures are open", story, open)
 		}
@@ -220,12 +221,12 @@ func TestLateSuccessesOfManyRunsLeaveNoFailure(t *testing.T) {
 }
 
 func TestGuestClosesTheFailureOfItsStaleTicket(t *testing.T) {
-	b := newJobBench(t, formatLedger)
-	b.do(new(callRequest("test", "test", request.StaleTicketLock)).GiveUp(Ask{}, 0))
+	b := newJobBench(t, schema.FormatLedger)
+	b.do(new(callRequest("test", "test", request.StaleTicketLock)).GiveUp(schema.Ask{}, 0))
 	step := callRequest("test", "test", "board")
-	b.run(step, 0, Exited(0))
+	b.run(step, 0, schema.Exited(0))
 	b.wantOpen("stale-ticket:ann::1")
 	step, _ = b.underReservation(step)
-	b.run(step, 0, Exited(0))
+	b.run(step, 0, schema.Exited(0))
 	b.wantOpen("")
 }

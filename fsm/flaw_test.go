@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -18,7 +20,7 @@ import (
 func restoreFlawless(b []byte) (*Machine, error) {
 	m, err := Restore(b)
 	if err == nil && m.Flaw() != nil {
-		return nil, fmt.Errorf("%w: %w", ErrCorrupt, m.Flaw())
+		return nil, fmt.Errorf("%w: %w", wire.ErrCorrupt, m.Flaw())
 	}
 	if err == nil {
 		err = m.Snapshot().EncodeChecked(func([]byte) error { return nil })
@@ -29,36 +31,36 @@ func restoreFlawless(b []byte) (*Machine, error) {
 // Released servers have written such snapshots in format 9.
 func TestAnswerWithTheLongestPrefixIsRead(t *testing.T) {
 	p := replicaPair{New(), New()}
-	longest := Selection{Lock: strings.Repeat("x", MaxName), Prefix: true}
-	p.mustApply(t, Ask{}, UseFormat{FormatResults}, NodeJoin{Name: "n", Nonce: [16]byte{1}}, Dismiss{Selection: longest, For: 1000})
-	p.mustApply(t, Ask{1, 1}, Dismiss{Selection: longest})
+	longest := schema.Selection{Lock: strings.Repeat("x", schema.MaxName), Prefix: true}
+	p.mustApply(t, schema.Ask{}, schema.UseFormat{Format: schema.FormatResults}, schema.NodeJoin{Name: "n", Nonce: [16]byte{1}}, schema.Dismiss{Selection: longest, For: 1000})
+	p.mustApply(t, schema.Ask{Node: 1, Seq: 1}, schema.Dismiss{Selection: longest})
 	if got := p.restarted.session(1).answer(1).Locks; !slices.Equal(got, []string{longest.Lock + "*"}) {
 		t.Errorf("the answer names %q, want the prefix", got)
 	}
 }
 
-func (p *replicaPair) mustApply(t *testing.T, ask Ask, commands ...Command) {
+func (p *replicaPair) mustApply(t *testing.T, ask schema.Ask, commands ...schema.Command) {
 	t.Helper()
 	for _, c := range commands {
-		r, err := p.apply(Entry{Proposals: []Proposal{{Ask: ask, Command: c}}})
-		if err != nil || r.Code == Refused {
+		r, err := p.apply(schema.Entry{Proposals: []schema.Proposal{{Ask: ask, Command: c}}})
+		if err != nil || r.Code == schema.Refused {
 			t.Fatalf("%T: %v %s", c, err, r.Reason)
 		}
 	}
 }
 
 func TestDrainCoversNoWaiterWithoutAHost(t *testing.T) {
-	site := NoteHosts{Set: []Host{{Origin: Origin{"h1", "x"}, Below: true}}}
-	holder, drain := Acquire{Owner: "ann", Locks: []string{"a"}}, Pause{Scope: ScopeHost, Name: "h1"}
-	waiter := Acquire{Owner: "bob", Locks: []string{"a"}, Block: true, Process: Process{Boot: "x/7"}}
-	for _, log := range [][]Command{{waiter, drain}, {drain, waiter}, {drain, waiter, Unpause{ScopeHost, "h1"}}} {
-		log = append([]Command{site, holder}, log...)
+	site := schema.NoteHosts{Set: []schema.Host{{Origin: schema.Origin{Host: "h1", Boot: "x"}, Below: true}}}
+	holder, drain := schema.Acquire{Owner: "ann", Locks: []string{"a"}}, schema.Pause{Scope: schema.ScopeHost, Name: "h1"}
+	waiter := schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true, Process: schema.Process{Boot: "x/7"}}
+	for _, log := range [][]schema.Command{{waiter, drain}, {drain, waiter}, {drain, waiter, schema.Unpause{Scope: schema.ScopeHost, Name: "h1"}}} {
+		log = append([]schema.Command{site, holder}, log...)
 		p := replicaPair{New(), New()}
-		p.mustApply(t, Ask{}, UseFormat{LatestFormat})
-		p.mustApply(t, Ask{}, log...)
+		p.mustApply(t, schema.Ask{}, schema.UseFormat{Format: schema.LatestFormat})
+		p.mustApply(t, schema.Ask{}, log...)
 
 		upgraded := New()
-		apply(upgraded, slices.Concat([]Command{UseFormat{formatNameless - 1}}, log, []Command{UseFormat{formatNameless}})...)
+		apply(upgraded, slices.Concat([]schema.Command{schema.UseFormat{Format: schema.FormatNameless - 1}}, log, []schema.Command{schema.UseFormat{Format: schema.FormatNameless}})...)
 		mustCheck(t, upgraded)
 	}
 }
@@ -67,14 +69,14 @@ func TestDrainCoversNoWaiterWithoutAHost(t *testing.T) {
 func TestOnlyTablesWithTwoHoldersAreRefused(t *testing.T) {
 	const plain, slot, otherSlot, parent, part, otherPart = 1, 2, 3, 4, 5, 6
 	table := func() *Machine {
-		take := func(owner, lock string, pass Pass) Acquire {
-			return Acquire{Owner: owner, Locks: []string{lock}, Mode: Slots, Slots: 4, Extras: Extras{Notice: 40, Terms: &Terms{Take: 1, Pass: pass}}}
+		take := func(owner, lock string, pass schema.Pass) schema.Acquire {
+			return schema.Acquire{Owner: owner, Locks: []string{lock}, Mode: schema.Slots, Slots: 4, Extras: schema.Extras{Notice: 40, Terms: &schema.Terms{Take: 1, Pass: pass}}}
 		}
-		whole := take("ann", "q", Pass{Seal: Seal{1}})
+		whole := take("ann", "q", schema.Pass{Seal: schema.Seal{1}})
 		whole.Guests, whole.Terms.Take = true, 2
 		m := New()
-		apply(m, UseFormat{LatestFormat}, Acquire{Owner: "ann", Locks: []string{"a"}}, take("ann", "p", Pass{}), take("bob", "p", Pass{}),
-			whole, take("bob", "q", Pass{parent, Seal{1}}), take("cat", "q", Pass{parent, Seal{1}}), Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})
+		apply(m, schema.UseFormat{Format: schema.LatestFormat}, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, take("ann", "p", schema.Pass{}), take("bob", "p", schema.Pass{}),
+			whole, take("bob", "q", schema.Pass{Fence: parent, Seal: schema.Seal{1}}), take("cat", "q", schema.Pass{Fence: parent, Seal: schema.Seal{1}}), schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})
 		return m
 	}
 	for _, c := range []struct {
@@ -84,14 +86,14 @@ func TestOnlyTablesWithTwoHoldersAreRefused(t *testing.T) {
 	}{
 		{"I4: ticket 1 could be granted", true, func(m *Machine) { m.Hold(plain).Locks = []string{"b"} }},
 		{"I7: ticket 1", true, func(m *Machine) { m.OldestWait().Since += 1000 }},
-		{"I10: ticket 1", true, func(m *Machine) { m.OldestWait().Ask = Ask{7, 1} }},
+		{"I10: ticket 1", true, func(m *Machine) { m.OldestWait().Ask = schema.Ask{Node: 7, Seq: 1} }},
 		{"owner: 200000 is more", true, func(m *Machine) { m.Hold(plain).Owner = strings.Repeat("x", 200_000) }},
 		{"control characters", true, func(m *Machine) { m.Hold(plain).Command = "a\nb" }},
-		{"I8: the deadlock", true, func(m *Machine) { m.cycles[1] = &Cycle{Links: []Link{{Outer: 99, Ticket: 1}}} }},
+		{"I8: the deadlock", true, func(m *Machine) { m.cycles[1] = &schema.Cycle{Links: []schema.Link{{Outer: 99, Ticket: 1}}} }},
 		{"I1:", false, func(m *Machine) { m.Hold(plain).Locks = []string{"p"} }}, // behind a waiter that could be granted
 		{"I1:", false, func(m *Machine) { m.Hold(slot).Detail.Numbers = m.Hold(otherSlot).Detail.Numbers }},
 		{"I2:", false, func(m *Machine) { m.fence-- }},
-		{"I23:", false, func(m *Machine) { m.Hold(plain).Failover, m.Hold(plain).Contact = 60_000, ContactForfeit }},
+		{"I23:", false, func(m *Machine) { m.Hold(plain).Failover, m.Hold(plain).Contact = 60_000, schema.ContactForfeit }},
 		{"I27:", false, func(m *Machine) { m.Hold(part).Detail.Numbers = []uint32{3} }},
 		{"I30:", false, func(m *Machine) { m.Hold(part).Detail.Numbers = m.Hold(otherPart).Detail.Numbers }},
 	} {
@@ -148,12 +150,12 @@ func TestReadingBackPassesOnlyWhatRestoresTheHolds(t *testing.T) {
 func TestReadingBackNoticesWhatARestoreWouldLack(t *testing.T) {
 	table := func() *Snapshot {
 		p := replicaPair{New(), New()}
-		p.mustApply(t, Ask{}, UseFormat{LatestFormat}, NodeJoin{Name: "n", Nonce: [16]byte{1}},
-			NoteHosts{Set: []Host{{Origin: Origin{"h1", "x"}}}}, SetSlots{Lock: "p", Count: 4, PerUser: 2})
-		p.mustApply(t, Ask{1, 1}, Dismiss{Selection: Selection{Lock: "x"}, For: 1000})
+		p.mustApply(t, schema.Ask{}, schema.UseFormat{Format: schema.LatestFormat}, schema.NodeJoin{Name: "n", Nonce: [16]byte{1}},
+			schema.NoteHosts{Set: []schema.Host{{Origin: schema.Origin{Host: "h1", Boot: "x"}}}}, schema.SetSlots{Lock: "p", Count: 4, PerUser: 2})
+		p.mustApply(t, schema.Ask{Node: 1, Seq: 1}, schema.Dismiss{Selection: schema.Selection{Lock: "x"}, For: 1000})
 		s, failed := p.running.Snapshot(), &JobRun{}
 		s.histories = []*history{{name: "a"}, {name: "b"}}
-		s.results = []*JobResult{{JobID: JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
+		s.results = []*JobResult{{JobID: schema.JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
 		return s
 	}
 	for lost, change := range map[string]func(*Snapshot){
@@ -190,7 +192,7 @@ func TestReadingBackKeepsNoSecondTable(t *testing.T) {
 	}
 	m, empty := New(), heap()
 	for i := range 20_000 {
-		apply(m, Acquire{Owner: fmt.Sprint("node0001.example.com_4711_", i), Locks: []string{fmt.Sprint("render/shot/", i)}})
+		apply(m, schema.Acquire{Owner: fmt.Sprint("node0001.example.com_4711_", i), Locks: []string{fmt.Sprint("render/shot/", i)}})
 	}
 	full, most := heap(), int64(0)
 	err := m.Snapshot().EncodeChecked(func([]byte) error {

@@ -6,6 +6,9 @@ import (
 	"math/rand"
 	"reflect"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func encode(t testing.TB, m *Machine) []byte {
@@ -28,12 +31,12 @@ func randomBytes(seed int64, n int) []byte {
 }
 
 // busyTable returns a table after many random commands, and the entries that made it.
-func busyTable(seed int64) (*Machine, []Entry) {
+func busyTable(seed int64) (*Machine, []schema.Entry) {
 	m, s := New(), &script{b: randomBytes(seed, 1500)}
 	s.table = m
-	entries := []Entry{{Proposals: []Proposal{
-		{Command: NodeJoin{Name: "n1", Nonce: [16]byte{1}}},
-		{Command: NodeJoin{Name: "n2", Nonce: [16]byte{2}}},
+	entries := []schema.Entry{{Proposals: []schema.Proposal{
+		{Command: schema.NodeJoin{Name: "n1", Nonce: [16]byte{1}}},
+		{Command: schema.NodeJoin{Name: "n2", Nonce: [16]byte{2}}},
 	}}}
 	m.Apply(entries[0])
 	for !s.done() {
@@ -58,7 +61,7 @@ func FuzzApply(f *testing.F) {
 		}
 		s, m, other := &script{b: b, extras: len(b)%2 == 1}, New(), New()
 		if s.extras {
-			m.format, other.format = FormatRuns, FormatRuns
+			m.format, other.format = schema.FormatRuns, schema.FormatRuns
 		}
 		s.pools = len(b)%4 == 3
 		s.table = m
@@ -79,12 +82,12 @@ func FuzzApply(f *testing.F) {
 			}
 			other = restored
 			for _, r := range got.Results {
-				if back, rest, err := DecodeResult(AppendResult(nil, r)); err != nil || len(rest) > 0 || !reflect.DeepEqual(back, r) {
+				if back, rest, err := schema.DecodeResult(schema.AppendResult(nil, r)); err != nil || len(rest) > 0 || !reflect.DeepEqual(back, r) {
 					t.Fatalf("encoded %+v, decoded %+v, %v", r, back, err)
 				}
 			}
 			for _, v := range encodedPart(got.Events) {
-				if back, rest, err := DecodeEvent(AppendEvent(nil, v)); err != nil || len(rest) > 0 || !reflect.DeepEqual(back, v) {
+				if back, rest, err := schema.DecodeEvent(schema.AppendEvent(nil, v)); err != nil || len(rest) > 0 || !reflect.DeepEqual(back, v) {
 					t.Fatalf("encoded %+v, decoded %+v, %v", v, back, err)
 				}
 			}
@@ -95,8 +98,8 @@ func FuzzApply(f *testing.F) {
 // wantDecodeError checks that err is one of the two errors that decoders return.
 func wantDecodeError(t *testing.T, err error) {
 	t.Helper()
-	if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewer) {
-		t.Fatalf("got error %v, want %v or %v", err, ErrCorrupt, ErrNewer)
+	if !errors.Is(err, wire.ErrCorrupt) && !errors.Is(err, wire.ErrNewer) {
+		t.Fatalf("got error %v, want %v or %v", err, wire.ErrCorrupt, wire.ErrNewer)
 	}
 }
 
@@ -106,15 +109,15 @@ func wantDecodeError(t *testing.T, err error) {
 func FuzzDecodeEntry(f *testing.F) {
 	_, entries := busyTable(1)
 	for _, e := range entries[:20] {
-		f.Add(AppendEntry(nil, e))
+		f.Add(schema.AppendEntry(nil, e))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		e, err := DecodeEntry(b)
+		e, err := schema.DecodeEntry(b)
 		if err != nil {
 			wantDecodeError(t, err)
 			return
 		}
-		if again := AppendEntry(nil, e); !bytes.Equal(again, b) {
+		if again := schema.AppendEntry(nil, e); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded again as %x", b, again)
 		}
 		m, _ := busyTable(2)
@@ -126,48 +129,48 @@ func FuzzDecodeEntry(f *testing.F) {
 func FuzzDecodeProposal(f *testing.F) {
 	_, entries := busyTable(1)
 	for _, e := range entries[:20] {
-		f.Add(AppendProposal(nil, e.Proposals[0]))
+		f.Add(schema.AppendProposal(nil, e.Proposals[0]))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		p, rest, err := DecodeProposal(b)
+		p, rest, err := schema.DecodeProposal(b)
 		if err != nil {
 			wantDecodeError(t, err)
 			return
 		}
-		if again := append(AppendProposal(nil, p), rest...); !bytes.Equal(again, b) {
+		if again := append(schema.AppendProposal(nil, p), rest...); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded again as %x", b, again)
 		}
 	})
 }
 
 func FuzzDecodeResult(f *testing.F) {
-	f.Add(AppendResult(nil, fullResult()))
-	f.Add(AppendResult(nil, Result{}))
-	f.Add(AppendResult(nil, Result{Order: 300}))
+	f.Add(schema.AppendResult(nil, fullResult()))
+	f.Add(schema.AppendResult(nil, schema.Result{}))
+	f.Add(schema.AppendResult(nil, schema.Result{Order: 300}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, rest, err := DecodeResult(b)
+		r, rest, err := schema.DecodeResult(b)
 		if err != nil {
 			wantDecodeError(t, err)
 			return
 		}
-		if again := append(AppendResult(nil, r), rest...); !bytes.Equal(again, b) {
+		if again := append(schema.AppendResult(nil, r), rest...); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded again as %x", b, again)
 		}
 	})
 }
 
 func FuzzDecodeEvent(f *testing.F) {
-	f.Add(AppendEvent(nil, fullEvent()))
-	f.Add(AppendEvent(nil, Event{Kind: EventQueued}))
-	f.Add(AppendEvent(nil, fullOrderEvent(f)))
-	f.Add(AppendEvent(nil, fullSuspended()))
+	f.Add(schema.AppendEvent(nil, fullEvent()))
+	f.Add(schema.AppendEvent(nil, schema.Event{Kind: schema.EventQueued}))
+	f.Add(schema.AppendEvent(nil, fullOrderEvent(f)))
+	f.Add(schema.AppendEvent(nil, fullSuspended()))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		e, rest, err := DecodeEvent(b)
+		e, rest, err := schema.DecodeEvent(b)
 		if err != nil {
 			wantDecodeError(t, err)
 			return
 		}
-		if again := append(AppendEvent(nil, e), rest...); !bytes.Equal(again, b) {
+		if again := append(schema.AppendEvent(nil, e), rest...); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded again as %x", b, again)
 		}
 	})

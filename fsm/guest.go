@@ -3,87 +3,70 @@ package fsm
 import (
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// formatGuests is the first format with Acquire.Guests, with parts, and with guests that are awaited.
-const formatGuests = 7
-
-// inner reports whether a guest with this Pass runs inside its parent's job, and shows no ticket.
-func (p Pass) inner() bool { return p.Fence != 0 && p.Seal == Seal{} }
-
-// parent returns the fence of the hold under which the request wants to run, or 0.
-func (a *Acquire) parent() Fence {
-	if a.Terms == nil {
-		return 0
-	}
-	return a.Terms.Pass.Fence
-}
-
-// Lingers reports whether the hold's job has ended, so that only its guests keep it.
-func (h *Hold) Lingers() bool { return h.reserved() && !h.IsReservation() }
-
-// IsReservation reports whether the hold is a reservation, or is about to become one.
-func (h *Hold) IsReservation() bool { return h.Details().Pass.Reserves() && !h.Detail.Guests }
-
-func (h *Hold) hasOwnTicket() bool { return h.Detail != nil && h.Detail.OwnSeal != Seal{} }
+func hasOwnTicket(h *schema.Hold) bool { return h.Detail != nil && h.Detail.OwnSeal != schema.Seal{} }
 
 // admitGuest answers a request under another hold.
-func (m *Machine) admitGuest(ask Ask, a Acquire, returned bool) Result {
+func (m *Machine) admitGuest(ask schema.Ask, a schema.Acquire, returned bool) schema.Result {
 	r := m.checkPass(&a)
-	if r.Code != Done {
+	if r.Code != schema.Done {
 		return r
 	}
 	m.resolveTicket(&a)
-	parent := m.Hold(a.parent())
-	if len(m.lineage(parent)) > MaxInside {
-		return refused(fmt.Sprintf("a hold can be divided only %d levels deep", MaxInside))
+	parent := m.Hold(a.Parent())
+	if len(m.lineage(parent)) > schema.MaxInside {
+		return refused(fmt.Sprintf("a hold can be divided only %d levels deep", schema.MaxInside))
 	}
-	if a.divides() {
+	if a.Divides() {
 		m.resolvePart(&a, parent)
 	} else {
-		a.Locks, a.Choice = parent.Locks, All
+		a.Locks, a.Choice = parent.Locks, schema.All
 	}
 	switch held, waits := m.claimsOf(claimant{a.Owner, a.ID}, a.Locks); {
 	case held != nil:
-		return m.reenter(ask, a.inModeOf(parent), held)
-	case len(waits) > 0 && m.format < formatGuests: // answers are part of the table, so this text cannot change
-		return refused(fmt.Sprintf("this owner already waits for %s without the ticket", brief(a.Locks[0])))
+		return m.reenter(ask, inModeOf(a, parent), held)
+	case len(waits) > 0 && m.format < schema.FormatGuests: // answers are part of the table, so this text cannot change
+		return refused(fmt.Sprintf("this owner already waits for %s without the ticket", wire.Brief(a.Locks[0])))
 	case m.heldBackByDrain(&a):
-		return refused(fmt.Sprintf("the host %s is drained: see lockctl pauses", brief(a.Process.Host)))
+		return refused(fmt.Sprintf("the host %s is drained: see lockctl pauses", wire.Brief(a.Process.Host)))
 	case len(waits) == 1 && a.Block && sameRequest(waits[0].wait.Request, a):
 		return m.rejoinPart(ask, a, waits[0], returned)
 	case len(waits) > 0:
-		return refused(fmt.Sprintf("this owner already waits for %s with another request", brief(a.Locks[0])))
+		return refused(fmt.Sprintf("this owner already waits for %s with another request", wire.Brief(a.Locks[0])))
 	}
 	if reason := m.overShare(&a, returned); reason != "" {
 		return refused(reason)
 	}
-	if a.divides() {
+	if a.Divides() {
 		return m.acquirePart(ask, a, returned)
 	}
 	if text := m.stoppedText(parent); text != "" && m.startsJob(&a) {
 		return refused(text + ", and belongs to this reservation: use its other slots with --take, or reserve again; see lockctl pauses")
 	}
-	return m.grant(ask, a.inModeOf(parent), a.Locks, nil, parent).granted(m.blocker(a.Locks), nil)
+	return grantedResult(m.grant(ask, inModeOf(a, parent), a.Locks, nil, parent), m.blocker(a.Locks), nil)
 }
 
 // heldBackByDrain reports whether a drain applies to a request. A drain lets running jobs finish, so it
 // spares inner guests.
-func (m *Machine) heldBackByDrain(a *Acquire) bool {
-	return m.drained(a.Process) && !a.Wants().Pass.inner()
+func (m *Machine) heldBackByDrain(a *schema.Acquire) bool {
+	return m.drained(a.Process) && !a.Wants().Pass.Inner()
 }
 
 // resolveTicket makes a request with the ticket of a part name that part as its parent.
-func (m *Machine) resolveTicket(a *Acquire) {
-	if c := m.ticketHolder(a.Wants().Pass); c != nil && c.hold.Fence != a.parent() {
+func (m *Machine) resolveTicket(a *schema.Acquire) {
+	if c := m.ticketHolder(a.Wants().Pass); c != nil && c.hold.Fence != a.Parent() {
 		t := *a.Terms
 		t.Pass.Fence, a.Terms = c.hold.Fence, &t
 	}
 }
 
 // ticketHolder returns the hold that has given out a ticket, or nil.
-func (m *Machine) ticketHolder(p Pass) *claim {
-	if c := m.holds.byKey.get(uint64(p.Fence)); c != nil && c.hold.Details().Pass == (Pass{Seal: p.Seal}) {
+func (m *Machine) ticketHolder(p schema.Pass) *claim {
+	if c := m.holds.byKey.get(uint64(p.Fence)); c != nil && c.hold.Details().Pass == (schema.Pass{Seal: p.Seal}) {
 		return c
 	}
 	if parts := m.tickets[p]; len(parts) > 0 {
@@ -94,33 +77,33 @@ func (m *Machine) ticketHolder(p Pass) *claim {
 
 // ticketOf returns the ticket of a part with guests. It has the fence of the outermost hold, which all
 // guests show to stores.
-func (m *Machine) ticketOf(part *Hold) Pass {
+func (m *Machine) ticketOf(part *schema.Hold) schema.Pass {
 	above := m.lineage(part)
-	return Pass{above[len(above)-1].Fence, part.Detail.OwnSeal}
+	return schema.Pass{Fence: above[len(above)-1].Fence, Seal: part.Detail.OwnSeal}
 }
 
 // inModeOf gives a guest's request the mode of its hold. A part has its slots as Detail.Amounts.
-func (a Acquire) inModeOf(parent *Hold) Acquire {
+func inModeOf(a schema.Acquire, parent *schema.Hold) schema.Acquire {
 	a.Mode, a.Slots = parent.Mode, parent.Slots
-	if a.divides() {
-		a.Mode, a.Slots = Exclusive, 0
+	if a.Divides() {
+		a.Mode, a.Slots = schema.Exclusive, 0
 	}
 	return a
 }
 
 // checkPass returns Done if the parent admits the request. It confirms a reservation.
-func (m *Machine) checkPass(a *Acquire) Result {
-	if !a.Terms.Pass.inner() {
+func (m *Machine) checkPass(a *schema.Acquire) schema.Result {
+	if !a.Terms.Pass.Inner() {
 		return m.reserve(a.Terms.Pass, a.Locks)
 	}
-	h := m.Hold(a.parent())
+	h := m.Hold(a.Parent())
 	switch {
-	case h == nil || h.Ending != nil || h.Notice == 0 || h.hasSuspension() || h.ID == RequestID{} || !slices.Contains(a.Inside, Outer{h.Fence, h.ID}):
-		return Result{Code: NotHeld, Reason: "the outer job has lost its lock"}
+	case h == nil || h.Ending != nil || h.Notice == 0 || hasSuspension(h) || h.ID == schema.RequestID{} || !slices.Contains(a.Inside, schema.Outer{Fence: h.Fence, ID: h.ID}):
+		return schema.Result{Code: schema.NotHeld, Reason: "the outer job has lost its lock"}
 	case !subset(a.Locks, h.Locks):
 		return refused("the outer job does not hold all these locks")
 	}
-	return Result{}
+	return schema.Result{}
 }
 
 func subset[T comparable](some, all []T) bool {
@@ -128,7 +111,7 @@ func subset[T comparable](some, all []T) bool {
 }
 
 // lineage returns a hold, its parent, and so on.
-func (m *Machine) lineage(h *Hold) (list []*Hold) {
+func (m *Machine) lineage(h *schema.Hold) (list []*schema.Hold) {
 	for ; h != nil; h = m.parentOf(h) {
 		list = append(list, h)
 	}
@@ -150,29 +133,29 @@ func (m *Machine) withLastingGuests(c *claim) []*claim {
 }
 
 // guestCause returns the cause that guests get when their parent ends.
-func guestCause(cause Cause) Cause {
-	if cause == CauseBroken || cause == CauseLimit || cause == CauseReplaced {
+func guestCause(cause schema.Cause) schema.Cause {
+	if cause == schema.CauseBroken || cause == schema.CauseLimit || cause == schema.CauseReplaced {
 		return cause
 	}
-	return CauseUnreserved
+	return schema.CauseUnreserved
 }
 
 // noticeGuests passes on the notice that a hold has just got.
 func (m *Machine) noticeGuests(c *claim) {
 	for _, g := range m.guests[c.hold.Fence] {
 		e := c.hold.Ending
-		if g.hold.showsTicket() && g.hold.Notice != 0 && g.hold.takesNotice(guestCause(e.Cause)) {
-			m.beginEnding(g, Ending{Cause: guestCause(e.Cause), By: e.By, Wary: e.Wary})
+		if g.hold.ShowsTicket() && g.hold.Notice != 0 && takesNotice(g.hold, guestCause(e.Cause)) {
+			m.beginEnding(g, schema.Ending{Cause: guestCause(e.Cause), By: e.By, Wary: e.Wary})
 		}
 	}
 }
 
 // awaitGuests ends the inner guests of a hold that is about to end, or gives them notice. It reports whether
 // the hold must stay for guests. The hold is then ending, and has no holder any more.
-func (m *Machine) awaitGuests(c *claim, cause Cause, by string, exit Exit) bool {
+func (m *Machine) awaitGuests(c *claim, cause schema.Cause, by string, exit schema.Exit) bool {
 	for _, g := range slices.Clone(m.guests[c.hold.Fence]) {
 		switch {
-		case g.hold.showsTicket():
+		case g.hold.ShowsTicket():
 		case !g.hold.Detail.Awaited:
 			m.endHold(g, guestCause(cause), by)
 		case g.hold.Notice != 0:
@@ -191,38 +174,38 @@ func (m *Machine) awaitGuests(c *claim, cause Cause, by string, exit Exit) bool 
 }
 
 // guestEnded ends a hold that has stayed only for this guest. The caller must call grantWaiters.
-func (m *Machine) guestEnded(guest *Hold) {
+func (m *Machine) guestEnded(guest *schema.Hold) {
 	c := m.holds.byKey.get(uint64(guest.Under()))
-	if c != nil && c.hold.reserved() && c.hold.Ending != nil && len(m.guests[c.hold.Fence]) == 0 {
+	if c != nil && c.hold.IsReserved() && c.hold.Ending != nil && len(m.guests[c.hold.Fence]) == 0 {
 		m.endRun(c, c.hold.Ending.Cause, c.hold.Ending.By, c.hold.Detail.Exit)
 	}
 }
 
 // releaseLingering is recordLate for a hold that lingers.
-func (m *Machine) releaseLingering(c *claim, exit Exit) Result {
+func (m *Machine) releaseLingering(c *claim, exit schema.Exit) schema.Result {
 	h, d := *c.hold, *c.hold.Detail
 	exit = m.lateExit(h.Ending.Cause, d.Exit, exit, h.Call.Name != "" && !d.Job.Reports)
 	if exit != d.Exit {
 		d.Exit, h.Detail = exit, &d
 		m.replaceHold(c, &h)
 	}
-	return Result{Code: NotHeld, Owner: m.blocker(h.Locks)}
+	return schema.Result{Code: schema.NotHeld, Owner: m.blocker(h.Locks)}
 }
 
 // withoutParents returns the locks that choose gives a request. If these need the failover of a hold
 // with guests, it makes that hold linger, and chooses again.
-func (m *Machine) withoutParents(a *Acquire, choose func() []string) []string {
+func (m *Machine) withoutParents(a *schema.Acquire, choose func() []string) []string {
 	for {
 		locks := choose()
 		parent := m.forfeitParent(a, locks)
 		if parent == nil {
 			return locks
 		}
-		m.endHold(parent, CauseFailover, "")
+		m.endHold(parent, schema.CauseFailover, "")
 	}
 }
 
-func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
+func (m *Machine) forfeitParent(a *schema.Acquire, locks []string) *claim {
 	if len(m.guests) == 0 {
 		return nil
 	}
@@ -240,12 +223,12 @@ func (m *Machine) forfeitParent(a *Acquire, locks []string) *claim {
 
 // firstToLinger returns the first of the forfeit holds that obstructs, and whose guests would outlast it, or nil.
 // withTickets has those of them that admit guests. The others matter only if an inner guest is awaited.
-func (m *Machine) firstToLinger(forfeit, withTickets *rankTree, obstructs func(*Hold) bool) *claim {
+func (m *Machine) firstToLinger(forfeit, withTickets *rankTree, obstructs func(*schema.Hold) bool) *claim {
 	holds := withTickets
 	if m.awaitedInner > 0 {
 		holds = forfeit
 	}
-	for s := holds.first(); s != nil; s = holds.after(s.claim.hold.rank()) {
+	for s := holds.first(); s != nil; s = holds.after(s.claim.hold.Rank()) {
 		if m.wouldLinger(s.claim) && obstructs(s.claim.hold) {
 			return s.claim
 		}
@@ -257,18 +240,18 @@ func (m *Machine) firstToLinger(forfeit, withTickets *rankTree, obstructs func(*
 // if n is -1. The claim must have its seats.
 func (m *Machine) countGuest(c *claim, n int) {
 	h := c.hold
-	if h == nil && c.wait.Request.parent() != 0 {
+	if h == nil && c.wait.Request.Parent() != 0 {
 		m.countPartWaiter(c, n)
 	}
 	if h == nil || h.Under() == 0 {
 		return
 	}
 	countByAge(m.guests, h.Under(), c, n)
-	if h.hasOwnTicket() {
+	if hasOwnTicket(h) {
 		countByAge(m.tickets, m.ticketOf(h), c, n)
 	}
 	switch {
-	case !h.isPart():
+	case !isPart(h):
 	case n > 0:
 		m.countPart(c, n)
 		m.countPartContact(c, n)
@@ -291,20 +274,20 @@ func countByAge[K comparable](index map[K][]*claim, key K, c *claim, n int) {
 	}
 }
 
-func (h *Hold) dependsOnHolder() bool {
-	needsProcess := h.Process != Process{} && h.IsReservation() // a lingering hold only records it
-	return h.Detail.Awaited || h.Ask != Ask{} || needsProcess || h.Lease != 0 || h.Attended()
+func dependsOnHolder(h *schema.Hold) bool {
+	needsProcess := h.Process != schema.Process{} && h.IsReservation() // a lingering hold only records it
+	return h.Detail.Awaited || h.Ask != schema.Ask{} || needsProcess || h.Lease != 0 || h.Attended()
 }
 
 func (m *Machine) checkGuests() error {
-	indexed, tickets := 0, make(map[Pass]bool)
+	indexed, tickets := 0, make(map[schema.Pass]bool)
 	for _, c := range m.holds.claims {
 		h := c.hold
 		if h.Detail == nil && h.Ending == nil && len(m.guests) == 0 {
 			continue
 		}
 		indexed += len(m.guests[h.Fence])
-		if h.hasOwnTicket() {
+		if hasOwnTicket(h) {
 			tickets[m.ticketOf(h)] = true
 		}
 		if h.Under() != 0 {
@@ -313,11 +296,11 @@ func (m *Machine) checkGuests() error {
 		d, parent := h.Details(), m.Hold(h.Under())
 		hasGuestDetails := d.Guests || d.Part || d.Awaited
 		switch {
-		case d.Pass != Pass{} && h.hasSuspension():
+		case d.Pass != schema.Pass{} && hasSuspension(h):
 			return fmt.Errorf("I27: fence %d has a ticket, and is suspended", h.Fence)
-		case d.Reserved && !d.Pass.Reserves() && !h.hasOwnTicket() && m.format < formatAwaited:
+		case d.Reserved && !d.Pass.Reserves() && !hasOwnTicket(h) && m.format < formatAwaited:
 			return fmt.Errorf("I27: the reservation %d has no seal", h.Fence)
-		case d.Reserved && h.dependsOnHolder():
+		case d.Reserved && dependsOnHolder(h):
 			return fmt.Errorf("I27: the reservation %d has a holder", h.Fence)
 		case m.mustBecomeAwaited(h):
 			return fmt.Errorf("I27: another job could end fence %d, which is pinned", h.Fence)
@@ -325,20 +308,20 @@ func (m *Machine) checkGuests() error {
 			return fmt.Errorf("I27: the reservation %d is ending, but has no guests", h.Fence)
 		case h.Lingers() && h.Ending == nil, !h.Lingers() && h.Ending != nil && !h.GivingWay() && h.Ending.Cause != guestCause(h.Ending.Cause):
 			return fmt.Errorf("I27: the ending of fence %d does not fit the state of its job", h.Fence)
-		case hasGuestDetails && m.format < formatGuests, d.Part && h.Under() == 0,
+		case hasGuestDetails && m.format < schema.FormatGuests, d.Part && h.Under() == 0,
 			d.Awaited && h.Under() == 0 && m.format < formatAwaited:
 			return fmt.Errorf("I27: fence %d has details of guests without a parent, or in format %d", h.Fence, m.format)
-		case h.hasOwnTicket() != (d.Guests && h.Under() != 0), h.hasOwnTicket() && (!d.Part || d.Pass.inner()):
+		case hasOwnTicket(h) != (d.Guests && h.Under() != 0), hasOwnTicket(h) && (!d.Part || d.Pass.Inner()):
 			return fmt.Errorf("I27: fence %d has a ticket of its own, but is no part with guests, or the reverse", h.Fence)
-		case h.hasOwnTicket() && !slices.Contains(m.tickets[m.ticketOf(h)], c):
+		case hasOwnTicket(h) && !slices.Contains(m.tickets[m.ticketOf(h)], c):
 			return fmt.Errorf("I8: the part %d is not found by its ticket", h.Fence)
 		case h.Under() == 0:
-		case parent == nil || parent.Fence >= h.Fence || parent.hasSuspension() || !subset(h.Locks, parent.Locks):
+		case parent == nil || parent.Fence >= h.Fence || hasSuspension(parent) || !subset(h.Locks, parent.Locks):
 			return fmt.Errorf("I27: the guest %d has no parent with its locks", h.Fence)
 		case !d.Part && (!slices.Equal(parent.Locks, h.Locks) || !slices.Equal(parent.Details().Numbers, d.Numbers)):
 			return fmt.Errorf("I27: the guest %d lacks locks or slots of its parent", h.Fence)
-		case d.Pass.inner():
-		case !parent.reserved() && !parent.Details().Guests:
+		case d.Pass.Inner():
+		case !parent.IsReserved() && !parent.Details().Guests:
 			return fmt.Errorf("I27: the parent of the guest %d has no ticket", h.Fence)
 		case parent.Ending != nil && h.Notice != 0 && h.Ending == nil:
 			return fmt.Errorf("I27: the guest %d has not been given notice", h.Fence)

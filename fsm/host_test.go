@@ -5,23 +5,25 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func fullHost() Host {
-	return Host{
-		Origin: Origin{"n1", "b1"}, State: HostSilent, Heard: 300, Note: "note", Node: true, Alias: "n1.example", Below: true,
-		Computer: Computer{"system", "cards", "192.0.2.1"}, Cloned: true,
+func fullHost() schema.Host {
+	return schema.Host{
+		Origin: schema.Origin{Host: "n1", Boot: "b1"}, State: schema.HostSilent, Heard: 300, Note: "note", Node: true, Alias: "n1.example", Below: true,
+		Computer: schema.Computer{System: "system", Cards: "cards", IP: "192.0.2.1"}, Cloned: true,
 	}
 }
 
 func TestForgetEndsOnlyTheClaimsOfItsOrigins(t *testing.T) {
-	m, dead := New(), Origin{"n1", "b1"}
-	take := func(owner, lock, boot string) Acquire {
-		return Acquire{Owner: owner, Locks: []string{lock}, Block: true, Process: Process{Host: "n1", Boot: boot, PID: 7}, Extras: Extras{Notice: 1000}}
+	m, dead := New(), schema.Origin{Host: "n1", Boot: "b1"}
+	take := func(owner, lock, boot string) schema.Acquire {
+		return schema.Acquire{Owner: owner, Locks: []string{lock}, Block: true, Process: schema.Process{Host: "n1", Boot: boot, PID: 7}, Extras: schema.Extras{Notice: 1000}}
 	}
-	apply(m, UseFormat{Format: FormatHosts}, take("dead", "a", "b1"), take("dead waiter", "a", "b1"), take("next", "a", "b2"),
-		take("clone", "b", "b2"), take("saved", "c", "b1"), take("later", "d", "b1"), Suspend{Fence: 3, By: "root", Context: "/job", ContextID: "1"})
-	apply(m, Forget{Origins: []Origin{dead, dead}, Fence: 3, By: "root"})
+	apply(m, schema.UseFormat{Format: schema.FormatHosts}, take("dead", "a", "b1"), take("dead waiter", "a", "b1"), take("next", "a", "b2"),
+		take("clone", "b", "b2"), take("saved", "c", "b1"), take("later", "d", "b1"), schema.Suspend{Fence: 3, By: "root", Context: "/job", ContextID: "1"})
+	apply(m, schema.Forget{Origins: []schema.Origin{dead, dead}, Fence: 3, By: "root"})
 	mustCheck(t, m)
 	var owners []string
 	for _, h := range m.Snapshot().Holds() {
@@ -33,10 +35,10 @@ func TestForgetEndsOnlyTheClaimsOfItsOrigins(t *testing.T) {
 }
 
 func TestRecordsOfHostsSurviveASnapshot(t *testing.T) {
-	m, other := New(), Host{Origin: Origin{Host: "a"}}
-	apply(m, UseFormat{Format: FormatHosts}, NoteHosts{Set: []Host{fullHost(), other}})
+	m, other := New(), schema.Host{Origin: schema.Origin{Host: "a"}}
+	apply(m, schema.UseFormat{Format: schema.FormatHosts}, schema.NoteHosts{Set: []schema.Host{fullHost(), other}})
 	before := m.Snapshot()
-	apply(m, NoteHosts{Drop: []Origin{other.Origin}})
+	apply(m, schema.NoteHosts{Drop: []schema.Origin{other.Origin}})
 	restored, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
@@ -48,24 +50,17 @@ func TestRecordsOfHostsSurviveASnapshot(t *testing.T) {
 
 func TestLargestCommandsAboutHostsCanBeDecoded(t *testing.T) {
 	h := fullHost()
-	for _, f := range reflect.VisibleFields(reflect.TypeFor[Host]()) {
+	for _, f := range reflect.VisibleFields(reflect.TypeFor[schema.Host]()) {
 		if f.Type.Kind() == reflect.String {
-			reflect.ValueOf(&h).Elem().FieldByIndex(f.Index).SetString(strings.Repeat("x", MaxHost))
+			reflect.ValueOf(&h).Elem().FieldByIndex(f.Index).SetString(strings.Repeat("x", schema.MaxHost))
 		}
 	}
-	for _, c := range []Command{
-		NoteHosts{Drop: slices.Repeat([]Origin{h.Origin}, MaxNoted), Set: slices.Repeat([]Host{h}, MaxNoted)},
-		Forget{Origins: slices.Repeat([]Origin{h.Origin}, MaxForgotten), By: strings.Repeat("x", MaxOwner)},
+	for _, c := range []schema.Command{
+		schema.NoteHosts{Drop: slices.Repeat([]schema.Origin{h.Origin}, schema.MaxNoted), Set: slices.Repeat([]schema.Host{h}, schema.MaxNoted)},
+		schema.Forget{Origins: slices.Repeat([]schema.Origin{h.Origin}, schema.MaxForgotten), By: strings.Repeat("x", schema.MaxOwner)},
 	} {
-		if _, _, err := DecodeProposal(AppendProposal(nil, Proposal{Command: c})); err != nil || Validate(c) != nil {
-			t.Errorf("%T: %v, %v", c, err, Validate(c))
+		if _, _, err := schema.DecodeProposal(schema.AppendProposal(nil, schema.Proposal{Command: c})); err != nil || schema.Validate(c) != nil {
+			t.Errorf("%T: %v, %v", c, err, schema.Validate(c))
 		}
-	}
-}
-
-func TestOlderNodesGetNoAddedBoot(t *testing.T) {
-	c, err := ForFormat(Acquire{Process: Process{Boot: "b1" + ByName}}, FormatRuns)
-	if err != nil || c.(Acquire).Process.Boot != "" {
-		t.Errorf("got %+v, %v", c, err)
 	}
 }

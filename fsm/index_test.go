@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Few keys make long runs of used slots, which also wrap around the end of the table.
@@ -35,10 +37,10 @@ func TestIndexBehavesLikeAMap(t *testing.T) {
 // lockersh promises a status for each job. That flag must not cost each hold a Detail.
 func TestHoldsShareDetailsThatAreOnlyFlags(t *testing.T) {
 	m := New()
-	apply(m, UseFormat{Format: LatestFormat})
-	for i, job := range []Job{{Reports: true}, {Reports: true}, {Reports: true, Attended: true}, {Reports: true, Digest: 7}} {
-		r := apply(m, Acquire{Owner: "ann", Locks: []string{string(rune('a' + i))}, Job: job})
-		if got := m.Hold(Fence(i + 1)).Details().Job; got != job {
+	apply(m, schema.UseFormat{Format: schema.LatestFormat})
+	for i, job := range []schema.Job{{Reports: true}, {Reports: true}, {Reports: true, Attended: true}, {Reports: true, Digest: 7}} {
+		r := apply(m, schema.Acquire{Owner: "ann", Locks: []string{string(rune('a' + i))}, Job: job})
+		if got := m.Hold(schema.Fence(i + 1)).Details().Job; got != job {
 			t.Fatalf("%+v: the hold has the job %+v, want %+v", r, got, job)
 		}
 	}

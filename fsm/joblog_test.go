@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // jobScript draws the calls of a few jobs, so that their failures and remedies often meet.
@@ -14,29 +16,29 @@ type jobScript struct {
 	calls []*storyCall
 }
 
-func (s *jobScript) newCall() Acquire {
+func (s *jobScript) newCall() schema.Acquire {
 	a := randomCall(s.Rand, int(s.seq))
-	a.Record, a.Autounlock, a.Process = s.IntN(4) > 0, true, Process{Host: "h", PID: int32(s.seq)}
-	a.Job = Job{Reports: s.IntN(2) == 0, Resumes: s.IntN(5) == 0, Digest: s.Uint64N(3)}
+	a.Record, a.Autounlock, a.Process = s.IntN(4) > 0, true, schema.Process{Host: "h", PID: int32(s.seq)}
+	a.Job = schema.Job{Reports: s.IntN(2) == 0, Resumes: s.IntN(5) == 0, Digest: s.Uint64N(3)}
 	a.Standby = s.IntN(4) == 0
 	if s.IntN(5) == 0 {
-		a.Call, a.ImpliedName = Call{}, false
+		a.Call, a.ImpliedName = schema.Call{}, false
 	}
-	s.calls = append(s.calls, &storyCall{Acquire: a, ask: Ask{1, s.seq}})
+	s.calls = append(s.calls, &storyCall{Acquire: a, ask: schema.Ask{Node: 1, Seq: s.seq}})
 	return a
 }
 
-func (s *jobScript) command(m *Machine) Command {
+func (s *jobScript) command(m *Machine) schema.Command {
 	const recent = 4
 	switch {
 	case len(s.calls) > recent:
 		oldest := s.calls[0]
 		s.calls = s.calls[1:]
-		return Release{Owner: oldest.Owner, Locks: oldest.Locks, ID: oldest.ID}
+		return schema.Release{Owner: oldest.Owner, Locks: oldest.Locks, ID: oldest.ID}
 	case len(s.calls) == 0 || s.IntN(4) == 0:
 		return s.newCall()
 	case s.IntN(100) == 0:
-		return Dismiss{Selection: Selection{Lock: "a"}}
+		return schema.Dismiss{Selection: schema.Selection{Lock: "a"}}
 	}
 	c := s.calls[s.IntN(len(s.calls))]
 	if h, _ := m.Claim(c.ask); h != nil {
@@ -44,32 +46,32 @@ func (s *jobScript) command(m *Machine) Command {
 	}
 	switch {
 	case c.fence == 0:
-		report := c.GiveUp(c.ask, Millis(s.IntN(9)))
-		report.Lost = c.Call.stated() && s.IntN(2) == 0
+		report := c.GiveUp(c.ask, schema.Millis(s.IntN(9)))
+		report.Lost = c.Call.Stated() && s.IntN(2) == 0
 		return report
 	case s.IntN(4) == 0:
-		return ProcessGone{Process: c.Process, Fences: []Fence{c.fence}}
+		return schema.ProcessGone{Process: c.Process, Fences: []schema.Fence{c.fence}}
 	}
-	exits := []Exit{Exited(0), Exited(0), Exited(1), ExitUnknown, ExitDied, ExitSaved, Unstarted(127)}
-	return Release{Owner: c.Owner, Locks: c.Locks, Fence: c.fence, Exit: exits[s.IntN(len(exits))]}
+	exits := []schema.Exit{schema.Exited(0), schema.Exited(0), schema.Exited(1), schema.ExitUnknown, schema.ExitDied, schema.ExitSaved, schema.Unstarted(127)}
+	return schema.Release{Owner: c.Owner, Locks: c.Locks, Fence: c.fence, Exit: exits[s.IntN(len(exits))]}
 }
 
 // entry returns the next entry for a table that is to have the format.
-func (s *jobScript) entry(m *Machine, format uint64) Entry {
+func (s *jobScript) entry(m *Machine, format uint64) schema.Entry {
 	s.seq++
-	p := Proposal{Command: Tick{}}
+	p := schema.Proposal{Command: schema.Tick{}}
 	switch {
 	case m.format < format:
-		p.Command = UseFormat{format}
+		p.Command = schema.UseFormat{Format: format}
 	case len(m.sessions) == 0:
-		p.Command = NodeJoin{Name: "n", Nonce: [16]byte{1}}
+		p.Command = schema.NodeJoin{Name: "n", Nonce: [16]byte{1}}
 	default:
-		c, err := ForFormat(s.command(m), format)
+		c, err := schema.ForFormat(s.command(m), format)
 		if err == nil {
-			p = Proposal{Ask: Ask{1, s.seq}, Floor: s.seq, Command: c}
+			p = schema.Proposal{Ask: schema.Ask{Node: 1, Seq: s.seq}, Floor: s.seq, Command: c}
 		}
 	}
-	return Entry{Now: Millis(s.seq), Unix: aDay + Millis(s.seq), Proposals: []Proposal{p}}
+	return schema.Entry{Now: schema.Millis(s.seq), Unix: aDay + schema.Millis(s.seq), Proposals: []schema.Proposal{p}}
 }
 
 // jobLog is like randomLog.
@@ -82,7 +84,7 @@ func (old releasedTable) jobLog(t *testing.T, seed int64) (log, replayed []strin
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		log, replayed = append(log, line), append(replayed, out)
-		line = "entry " + hex.EncodeToString(AppendEntry(nil, s.entry(r.table, old.last)))
+		line = "entry " + hex.EncodeToString(schema.AppendEntry(nil, s.entry(r.table, old.last)))
 	}
 	return log, replayed
 }
@@ -91,7 +93,7 @@ func TestReplicasAgreeOnLedgers(t *testing.T) {
 	for seed := range uint64(3) {
 		s, leader, follower := &jobScript{Rand: rand.New(rand.NewPCG(seed, 0))}, New(), New()
 		for step := range uint64(1000) {
-			e := s.entry(leader, min(formatLedger-1+step/300, formatLedger))
+			e := s.entry(leader, min(schema.FormatLedger-1+step/300, schema.FormatLedger))
 			leader.Apply(e)
 			follower.Apply(e)
 			if step%20 != 0 {

@@ -3,6 +3,8 @@ package fsm
 import (
 	"slices"
 	"strings"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // waitGroups has one seat of each waiter, by ticket. While the oldest waiter of a group moves up, the turn of the others has not come.
@@ -20,46 +22,41 @@ type backlog struct {
 
 	// movedUp is the time of the latest grant to its oldest waiter, whose hold may have ended since. No snapshot has it, so a
 	// restored table knows only of the grants to its present holders.
-	movedUp Millis
+	movedUp schema.Millis
 }
 
 type backlogKey struct {
 	user, pools string
-	parent      Fence
+	parent      schema.Fence
 }
 
-func (g *waitGroups) add(c *claim, stored Pools) {
-	if a := &c.wait.Request; a.ShownMode() == Slots {
+func (g *waitGroups) add(c *claim, stored schema.Pools) {
+	if a := &c.wait.Request; a.ShownMode() == schema.Slots {
 		c.backlog = g.backlogFor(a, stored)
 	}
-	g.of(c).count(rank{ticket: c.wait.Ticket}, &c.seats()[0], 1)
+	g.of(c).count(schema.Rank{Ticket: c.wait.Ticket}, &c.seats()[0], 1)
 }
 
 func (g *waitGroups) remove(c *claim) {
-	g.of(c).count(rank{ticket: c.wait.Ticket}, nil, -1)
+	g.of(c).count(schema.Rank{Ticket: c.wait.Ticket}, nil, -1)
 	if c.backlog != nil && c.backlog.seats.n == 0 {
 		delete(g.backlogs, c.backlog.key)
 	}
 }
 
 // noteGrant is called before a granted waiter is removed. b may be nil.
-func (b *backlog) noteGrant(c *claim, now Millis) {
+func (b *backlog) noteGrant(c *claim, now schema.Millis) {
 	if b != nil && b.seats.first().claim == c {
 		b.movedUp = now
 	}
 }
 
-// regroup follows a change of Pools.tellsUsersApart.
-func (g *waitGroups) regroup(l *lock, stored Pools) {
+// regroup follows a change of Pools.TellsUsersApart.
+func (g *waitGroups) regroup(l *lock, stored schema.Pools) {
 	for _, c := range l.waiters() {
 		g.remove(c)
 		g.add(c, stored)
 	}
-}
-
-func (p Pools) tellsUsersApart(lock string) bool {
-	i, found := p.search(lock)
-	return found && (p[i].Fair || p[i].PerUser != 0)
 }
 
 func (g *waitGroups) of(c *claim) *rankTree {
@@ -70,13 +67,13 @@ func (g *waitGroups) of(c *claim) *rankTree {
 }
 
 // poolsOf joins the sorted names of the locks of which a request for slots takes some.
-func poolsOf(a *Acquire) string {
+func poolsOf(a *schema.Acquire) string {
 	if len(a.Locks) == 1 {
 		return a.Locks[0]
 	}
 	pools := make([]string, 0, len(a.Locks))
 	for i, name := range a.Locks {
-		if a.Mode == Slots || a.Amounts[i].Take != 0 {
+		if a.Mode == schema.Slots || a.Amounts[i].Take != 0 {
 			pools = append(pools, name)
 		}
 	}
@@ -85,12 +82,12 @@ func poolsOf(a *Acquire) string {
 }
 
 // backlogFor finds or makes the backlog of a request.
-func (g *waitGroups) backlogFor(a *Acquire, stored Pools) *backlog {
+func (g *waitGroups) backlogFor(a *schema.Acquire, stored schema.Pools) *backlog {
 	if g.backlogs == nil {
 		g.backlogs = make(map[backlogKey]*backlog)
 	}
-	key := backlogKey{pools: poolsOf(a), parent: a.parent()}
-	if slices.ContainsFunc(a.Locks, stored.tellsUsersApart) {
+	key := backlogKey{pools: poolsOf(a), parent: a.Parent()}
+	if slices.ContainsFunc(a.Locks, stored.TellsUsersApart) {
 		key.user = a.UserName()
 	}
 	b := g.backlogs[key]

@@ -3,6 +3,8 @@ package fsm
 import (
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // The steps are those of playPool.
@@ -31,7 +33,7 @@ func TestTimeLimitOfAPool(t *testing.T) {
 }
 
 func TestRefusalSaysThatALibraryStopsNoProgram(t *testing.T) {
-	out := apply(New(), UseFormat{Format: LatestFormat}, SetSlots{Lock: "p", Count: 1, MaxHold: 1000}, Acquire{Owner: "ann", Locks: []string{"p"}})
+	out := apply(New(), schema.UseFormat{Format: schema.LatestFormat}, schema.SetSlots{Lock: "p", Count: 1, MaxHold: 1000}, schema.Acquire{Owner: "ann", Locks: []string{"p"}})
 	if got := out.Results[0].Reason; !strings.Contains(got, "the program must stop by itself") {
 		t.Errorf("got %q", got)
 	}

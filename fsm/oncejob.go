@@ -3,30 +3,28 @@ package fsm
 import (
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
-
-// This file tells apart the jobs that run with Once under one lock: see Runs in the package comment.
-
-// formatOnceJobs is the first format with Run.JobName and Result.RunExit.
-const formatOnceJobs = 15
 
 // maxOnceJobs limits the job names of one schedule.
 const maxOnceJobs = 1024
 
-// onceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
-type onceRuns struct{ last, good *Run }
+// readOnceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
+type onceRuns struct{ last, good *schema.Run }
 
-func (o *onceRuns) note(run *Run) {
+func (o *onceRuns) note(run *schema.Run) {
 	if o.last == nil || o.last.Fence <= run.Fence {
 		o.last = run
 	}
-	if run.Exit.succeeded() && (o.good == nil || o.good.Fence < run.Fence) {
+	if exitSucceeded(run.Exit) && (o.good == nil || o.good.Fence < run.Fence) {
 		o.good = run
 	}
 }
 
 // counting returns the run that may skip a request, or nil.
-func (o onceRuns) counting(a *Acquire) *Run {
+func (o onceRuns) counting(a *schema.Acquire) *schema.Run {
 	if a.Retry {
 		return o.good
 	}
@@ -41,16 +39,20 @@ type onceJob struct {
 
 // onceName returns the name that tells a request's job from the others under its lock, or "". An implied name
 // does not: a crontab may get its job name on one host after the other, and the job must still run once.
-func (m *Machine) onceName(c Call, implied bool) string {
-	if m.format < formatOnceJobs || implied {
+func (m *Machine) onceName(c schema.Call, implied bool) string {
+	if m.format < schema.FormatOnceJobs || implied {
 		return ""
 	}
 	return c.Name
 }
 
-func (m *Machine) onceNameOfRequest(a *Acquire) string { return m.onceName(a.Call, a.ImpliedName) }
+func (m *Machine) onceNameOfRequest(a *schema.Acquire) string {
+	return m.onceName(a.Call, a.ImpliedName)
+}
 
-func (m *Machine) onceNameOfHold(h *Hold) string { return m.onceName(h.Call, h.Details().ImpliedName) }
+func (m *Machine) onceNameOfHold(h *schema.Hold) string {
+	return m.onceName(h.Call, h.Details().ImpliedName)
+}
 
 func mayBeSameJob(a, b string) bool { return a == "" || b == "" || a == b }
 
@@ -68,7 +70,7 @@ func (h *history) findJob(name string) int {
 }
 
 // runFor returns the latest ended run that may skip a request, or nil.
-func (m *Machine) runFor(h *history, a *Acquire) *Run {
+func (m *Machine) runFor(h *history, a *schema.Acquire) *schema.Run {
 	name := m.onceNameOfRequest(a)
 	if name == "" {
 		return onceRuns{h.last, h.good}.counting(a)
@@ -84,11 +86,11 @@ func (m *Machine) runFor(h *history, a *Acquire) *Run {
 }
 
 // noteOnce adds a run with Once, or its late status.
-func (m *Machine) noteOnce(h *history, run *Run) {
+func (m *Machine) noteOnce(h *history, run *schema.Run) {
 	all := onceRuns{h.last, h.good}
 	all.note(run)
 	h.last, h.good = all.last, all.good
-	if m.format < formatOnceJobs {
+	if m.format < schema.FormatOnceJobs {
 		return
 	}
 	if run.JobName == "" {
@@ -117,7 +119,7 @@ func (m *Machine) admitJob(lock, name string) (refusal string) {
 }
 
 // sweepForJob sweeps all schedules if a request's job is new, and lacks room. That may forget the request's own schedule.
-func (m *Machine) sweepForJob(a *Acquire) {
+func (m *Machine) sweepForJob(a *schema.Acquire) {
 	h, name := m.histories.get(a.Locks[0]), m.onceNameOfRequest(a)
 	if name != "" && h.findJob(name) < 0 && m.roomForJob(&h) != "" && m.now >= m.histories.nextSweep {
 		if m.memory != 0 { // without shares, snapshots do not keep this time
@@ -133,9 +135,9 @@ func (m *Machine) roomForJob(h *history) (refusal string) {
 	case len(h.jobs) == 0:
 		return ""
 	case len(h.jobs) >= maxOnceJobs:
-		return fmt.Sprintf("%d other jobs use --once under the lock %s within its window: use more locks, or a shorter window", maxOnceJobs, brief(h.name))
-	case m.memory == 0 && hs.schedules() >= maxSchedules:
-		return fmt.Sprintf("the cluster remembers %d other names of --once: use fewer names or shorter windows", maxSchedules)
+		return fmt.Sprintf("%d other jobs use --once under the lock %s within its window: use more locks, or a shorter window", maxOnceJobs, wire.Brief(h.name))
+	case m.memory == 0 && hs.schedules() >= schema.MaxSchedules:
+		return fmt.Sprintf("the cluster remembers %d other names of --once: use fewer names or shorter windows", schema.MaxSchedules)
 	case m.memory != 0 && !hs.users.Fits(h.user, 1, int64(m.scheduleBound())):
 		return hs.users.Refusal("names of --once", h.user, "use fewer job names or shorter windows")
 	}
@@ -151,7 +153,7 @@ func (m *Machine) sweepJobs(h *history) {
 			active[m.onceNameOfHold(l.holders.head.claim.hold)] = true
 		}
 		if l.once != nil {
-			for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.rank()) {
+			for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.Rank()) {
 				active[m.onceNameOfRequest(&s.claim.wait.Request)] = true
 			}
 		}
@@ -165,9 +167,9 @@ func (m *Machine) sweepJobs(h *history) {
 	m.histories.put(*h)
 }
 
-// rememberedName returns the JobName for the run of a hold. Only a request from before formatOnceJobs can lack its
+// rememberedName returns the JobName for the run of a hold. Only a request from before FormatOnceJobs can lack its
 // place in the schedule. If there is no room either, its run counts for all jobs, as it did then.
-func (m *Machine) rememberedName(h *Hold) string {
+func (m *Machine) rememberedName(h *schema.Hold) string {
 	name := m.onceNameOfHold(h)
 	if m.admitJob(h.Locks[0], name) != "" {
 		return ""
@@ -185,31 +187,22 @@ func (m *Machine) beginOnceJobs() {
 }
 
 // runExit returns Result.RunExit for a request that is skipped because of an ended run.
-func (m *Machine) runExit(run *Run) Exit {
+func (m *Machine) runExit(run *schema.Run) schema.Exit {
 	status, _ := run.Exit.Status()
 	switch {
-	case m.format < formatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == VerdictSucceeded:
-		return ExitUnknown
-	case run.Exit.accepted(): // the holder says that the work is done, although its hold was ending
-		return ExitUnknown
+	case m.format < schema.FormatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == schema.VerdictSucceeded:
+		return schema.ExitUnknown
+	case run.Exit.Accepted(): // the holder says that the work is done, although its hold was ending
+		return schema.ExitUnknown
 	case status != 0:
-		return Exited(status)
+		return schema.Exited(status)
 	}
-	return ExitDied
-}
-
-// SkipStatus returns the exit status for a call that was skipped with this Result.RunExit.
-func (e Exit) SkipStatus() uint8 {
-	if e == ExitDied {
-		return statusLost
-	}
-	status, _ := e.Status()
-	return status
+	return schema.ExitDied
 }
 
 // runsWithOnce returns the runs that a history keeps beside its list. Some may be nil.
-func (h *history) runsWithOnce() []*Run {
-	list := []*Run{h.last, h.good, h.unnamed.last, h.unnamed.good}
+func (h *history) runsWithOnce() []*schema.Run {
+	list := []*schema.Run{h.last, h.good, h.unnamed.last, h.unnamed.good}
 	for _, j := range h.jobs {
 		list = append(list, j.last, j.good)
 	}
@@ -218,5 +211,5 @@ func (h *history) runsWithOnce() []*Run {
 
 // repeatsJob reports whether an earlier run with Once in the list may be of the same job as run i.
 func (h *history) repeatsJob(i int) bool {
-	return slices.ContainsFunc(h.runs[:i], func(r *Run) bool { return r.Once && mayBeSameJob(r.JobName, h.runs[i].JobName) })
+	return slices.ContainsFunc(h.runs[:i], func(r *schema.Run) bool { return r.Once && mayBeSameJob(r.JobName, h.runs[i].JobName) })
 }

@@ -5,12 +5,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
-func onceRequest(name string) Acquire {
+func onceRequest(name string) schema.Acquire {
 	a := jobRequest("ann", "work", "db")
-	a.Once, a.Call = anHour, Call{Name: name, Digest: 7}
+	a.Once, a.Call = anHour, schema.Call{Name: name, Digest: 7}
 	return a
 }
 
@@ -19,9 +20,9 @@ func tableWithOnceJobs(t testing.TB) *Machine {
 	m := New()
 	unnamed := onceRequest("")
 	unnamed.Once = 1
-	apply(m, UseFormat{Format: formatOnceJobs}, unnamed, Release{Fence: 1, Exit: Exited(0)})
-	m.Apply(Entry{Now: 2 * anHour, Proposals: []Proposal{
-		{Command: onceRequest("vacuum")}, {Command: Release{Fence: 2, Exit: Exited(3)}}, {Command: onceRequest("backup")},
+	apply(m, schema.UseFormat{Format: schema.FormatOnceJobs}, unnamed, schema.Release{Fence: 1, Exit: schema.Exited(0)})
+	m.Apply(schema.Entry{Now: 2 * anHour, Proposals: []schema.Proposal{
+		{Command: onceRequest("vacuum")}, {Command: schema.Release{Fence: 2, Exit: schema.Exited(3)}}, {Command: onceRequest("backup")},
 	}})
 	mustCheck(t, m)
 	if h := m.histories.get("db"); h.unnamed.good == nil || len(h.jobs) != 2 || h.jobs[0].last == nil {
@@ -31,26 +32,26 @@ func tableWithOnceJobs(t testing.TB) *Machine {
 }
 
 func TestEachOfManyJobsUnderOneLockRunsOnce(t *testing.T) {
-	b := newJobBench(t, formatOnceJobs)
+	b := newJobBench(t, schema.FormatOnceJobs)
 	for i := range maxOnceJobs {
-		b.run(onceRequest(fmt.Sprint("job", i)), 0, Exited(0))
+		b.run(onceRequest(fmt.Sprint("job", i)), 0, schema.Exited(0))
 	}
 	b.wantOpen("")
-	if r := b.do(onceRequest("job0")); r.Code != Skipped {
+	if r := b.do(onceRequest("job0")); r.Code != schema.Skipped {
 		t.Errorf("the first job, again: %+v", r)
 	}
-	if r := b.do(onceRequest("another")); r.Code != Refused || !strings.Contains(r.Reason, "use more locks") {
+	if r := b.do(onceRequest("another")); r.Code != schema.Refused || !strings.Contains(r.Reason, "use more locks") {
 		t.Errorf("a job that the table cannot remember: %+v", r)
 	}
 	b.now += anHour
-	b.run(onceRequest("another"), 0, Exited(0))
+	b.run(onceRequest("another"), 0, schema.Exited(0))
 	b.wantOpen("")
 }
 
 func TestJobNamesOfOnceCountForTheirUsersShare(t *testing.T) {
-	b := newJobBench(t, formatOnceJobs)
-	b.do(SetMemory{Bytes: 64 << 20})
-	request := func(i int) Acquire {
+	b := newJobBench(t, schema.FormatOnceJobs)
+	b.do(schema.SetMemory{Bytes: 64 << 20})
+	request := func(i int) schema.Acquire {
 		a := onceRequest(fmt.Sprint("job", i))
 		a.Locks = []string{fmt.Sprint("db", i/100)}
 		return a
@@ -59,17 +60,17 @@ func TestJobNamesOfOnceCountForTheirUsersShare(t *testing.T) {
 	for ; i <= b.m.scheduleBound(); i++ {
 		a := request(i)
 		r := b.do(a)
-		if r.Code != Granted {
+		if r.Code != schema.Granted {
 			break
 		}
-		b.do(Release{Fence: r.Fence, Exit: Exited(0)})
+		b.do(schema.Release{Fence: r.Fence, Exit: schema.Exited(0)})
 	}
 	if i > b.m.scheduleBound() {
 		t.Fatalf("the table remembers %d jobs, which is more than its bound", i)
 	}
 	b.wantOpen("")
 	b.now += 2 * anHour
-	b.run(request(i), 0, Exited(0))
+	b.run(request(i), 0, schema.Exited(0))
 	err := b.m.Check()
 	if err != nil {
 		t.Error(err)
@@ -77,10 +78,10 @@ func TestJobNamesOfOnceCountForTheirUsersShare(t *testing.T) {
 }
 
 func TestFirstRunsOfTwoJobsShowNoPeriod(t *testing.T) {
-	b := newJobBench(t, formatOnceJobs)
+	b := newJobBench(t, schema.FormatOnceJobs)
 	for day := range 3 {
-		b.run(onceRequest("vacuum"), 300_000, Exited(0))
-		b.run(onceRequest("backup"), 0, Exited(0))
+		b.run(onceRequest("vacuum"), 300_000, schema.Exited(0))
+		b.run(onceRequest("backup"), 0, schema.Exited(0))
 		s := b.m.Schedules()[0]
 		if s.IsOverdue(b.m.unix+aDay) || s.IsOverdue(b.m.unix+2*aDay) != (day > 0) {
 			t.Errorf("day %d: %+v at %d", day, s, b.m.unix)
@@ -105,7 +106,7 @@ func TestNamedRunWithoutAStatusStaysOpenUntilASuccess(t *testing.T) {
 				failures = "db:ann::" + failures
 			}
 			b.wantOpen(failures)
-			b.do(Dismiss{Selection: Selection{Lock: "db"}})
+			b.do(schema.Dismiss{Selection: schema.Selection{Lock: "db"}})
 			b.wantOpen("")
 		})
 	}
@@ -125,14 +126,14 @@ func TestOnlyNamedRunsOfTheNewFormatNeedAStatus(t *testing.T) {
 func TestResultsWithoutAJobNameAreEvictedFirst(t *testing.T) {
 	for format, kept := range map[uint64]bool{formatNamedFirst - 1: false, formatNamedFirst: true} {
 		b := newJobBench(t, format)
-		b.do(SetMemory{Bytes: 64 << 20})
+		b.do(schema.SetMemory{Bytes: 64 << 20})
 		named := jobRequest("ann", "backup", "db")
-		named.Call = Call{Name: "backup", Digest: 7}
-		b.run(named, 0, Exited(0))
+		named.Call = schema.Call{Name: "backup", Digest: 7}
+		b.run(named, 0, schema.Exited(0))
 		for i := range share.CallResultBytes(b.m.memory)/resultSize + 1 {
 			record := jobRequest("ann", "import", fmt.Sprint("record/", i))
 			record.Call.Digest = 1
-			b.run(record, 0, Exited(uint8(i%2)))
+			b.run(record, 0, schema.Exited(uint8(i%2)))
 		}
 		if got := len(b.m.Results("db")) > 0; got != kept {
 			t.Errorf("format %d: the named result is kept: %v, want %v", format, got, kept)

@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // editOrder replaces an open order with a copy, and returns the copy. Orders are immutable once
 // they are published, so the caller may change the copy only until an event or a snapshot refers to
 // it.
-func (m *Machine) editOrder(o *Order) *Order {
+func (m *Machine) editOrder(o *schema.Order) *schema.Order {
 	updated := *o
 	updated.Parts = slices.Clone(o.Parts)
 	m.orders.open[slices.Index(m.orders.open, o)] = &updated
@@ -18,14 +20,14 @@ func (m *Machine) editOrder(o *Order) *Order {
 
 // orderReport applies a node's report. A report changes nothing if it is repeated, if it
 // arrives after a later one, or if its order is closed.
-func (m *Machine) orderReport(c OrderReport) Result {
+func (m *Machine) orderReport(c schema.OrderReport) schema.Result {
 	o := m.orders.find(c.Order)
 	if o == nil {
-		return Result{}
+		return schema.Result{}
 	}
-	i := o.part(c.Node)
-	if i < 0 || o.Parts[i].State.final() || c.State <= o.Parts[i].State {
-		return Result{}
+	i := o.PartIndex(c.Node)
+	if i < 0 || isFinal(o.Parts[i].State) || c.State <= o.Parts[i].State {
+		return schema.Result{}
 	}
 	o = m.editOrder(o)
 	p := *o.Parts[i]
@@ -33,60 +35,60 @@ func (m *Machine) orderReport(c OrderReport) Result {
 	if c.Text != "" {
 		p.Text = c.Text
 	}
-	if c.State == PartFrozen {
+	if c.State == schema.PartFrozen {
 		p.Took = c.Took
 	}
 	o.Parts[i] = &p
 	m.advance(o, &p)
 	m.grantWaiters()
-	return Result{}
+	return schema.Result{}
 }
 
 // advance updates the state of an order after the state of its part p has changed.
-func (m *Machine) advance(o *Order, p *OrderPart) {
+func (m *Machine) advance(o *schema.Order, p *schema.OrderPart) {
 	switch {
 	case o.IsOver():
 		m.closeIfDone(o)
-	case p.State == PartFailed:
-		m.endOrder(o, OrderFailed, p.Name, p.Text)
-	case p.State == PartThawed:
-		reason, text := p.Cause.reason()
+	case p.State == schema.PartFailed:
+		m.endOrder(o, schema.OrderFailed, p.Name, p.Text)
+	case p.State == schema.PartThawed:
+		reason, text := reasonOf(p.Cause)
 		m.endOrder(o, reason, p.Name, text)
-	case p.State == PartFrozen && o.State == OrderPreparing:
-		m.endOrder(o, OrderFailed, p.Name, "it has not waited for the others")
-	case p.State == PartReady && o.all(PartReady, PartReady):
-		o.State, o.Went = OrderFreezing, m.now
-		m.orderEvent(EventOrderFreezing, o)
-	case p.State == PartFrozen:
-		if !slices.ContainsFunc(o.Parts, func(q *OrderPart) bool { return q != p && q.State == PartFrozen }) {
+	case p.State == schema.PartFrozen && o.State == schema.OrderPreparing:
+		m.endOrder(o, schema.OrderFailed, p.Name, "it has not waited for the others")
+	case p.State == schema.PartReady && allPartsAre(o, schema.PartReady, schema.PartReady):
+		o.State, o.Went = schema.OrderFreezing, m.now
+		m.orderEvent(schema.EventOrderFreezing, o)
+	case p.State == schema.PartFrozen:
+		if !slices.ContainsFunc(o.Parts, func(q *schema.OrderPart) bool { return q != p && q.State == schema.PartFrozen }) {
 			o.First = m.now
 		}
-		if o.all(PartFrozen, PartFrozen) {
-			o.State, o.Frozen = OrderFrozen, m.now
-			m.orderEvent(EventOrderFrozen, o)
+		if allPartsAre(o, schema.PartFrozen, schema.PartFrozen) {
+			o.State, o.Frozen = schema.OrderFrozen, m.now
+			m.orderEvent(schema.EventOrderFrozen, o)
 		}
 	}
 }
 
-// reason returns Order.Reason and Order.Text for an order that ends because a node has thawed
+// reasonOf returns Order.Reason and Order.Text for an order that ends because a node has thawed
 // early, with cause c.
-func (c ThawCause) reason() (OrderReason, string) {
+func reasonOf(c schema.ThawCause) (schema.OrderReason, string) {
 	switch c {
-	case ThawDeadline:
-		return OrderDeadline, ""
-	case ThawQuorum:
-		return OrderQuorum, ""
-	case ThawStopping:
-		return OrderNodeLeft, ""
-	case ThawGuard:
-		return OrderFailed, "what guards the freeze was lost"
-	case ThawLocal:
-		return OrderFailed, "it was thawed on the host itself"
+	case schema.ThawDeadline:
+		return schema.OrderDeadline, ""
+	case schema.ThawQuorum:
+		return schema.OrderQuorum, ""
+	case schema.ThawStopping:
+		return schema.OrderNodeLeft, ""
+	case schema.ThawGuard:
+		return schema.OrderFailed, "what guards the freeze was lost"
+	case schema.ThawLocal:
+		return schema.OrderFailed, "it was thawed on the host itself"
 	}
-	return OrderFailed, "it was thawed before the order had ended"
+	return schema.OrderFailed, "it was thawed before the order had ended"
 }
 
-func (m *Machine) orderEnd(c OrderEnd) Result {
+func (m *Machine) orderEnd(c schema.OrderEnd) schema.Result {
 	o := m.orders.find(c.Order)
 	switch {
 	case o != nil:
@@ -95,48 +97,48 @@ func (m *Machine) orderEnd(c OrderEnd) Result {
 	case c.Order > m.orders.last:
 		return refused(fmt.Sprintf("there is no order %d", c.Order))
 	}
-	return Result{Order: c.Order}
+	return schema.Result{Order: c.Order}
 }
 
 // endOrder ends an order, so that its nodes thaw. If the order has already ended, it keeps its
 // first reason. o must be a copy made by editOrder.
-func (m *Machine) endOrder(o *Order, reason OrderReason, who, text string) {
+func (m *Machine) endOrder(o *schema.Order, reason schema.OrderReason, who, text string) {
 	if !o.IsOver() {
-		o.State, o.Ended, o.Reason, o.Who, o.Text = OrderThawing, m.now, reason, who, text
+		o.State, o.Ended, o.Reason, o.Who, o.Text = schema.OrderThawing, m.now, reason, who, text
 		m.orders.ended[reason]++
-		m.orderEvent(EventOrderEnded, o)
+		m.orderEvent(schema.EventOrderEnded, o)
 	}
 	m.closeIfDone(o)
 }
 
 // closeIfDone closes an ended order if every node has thawed or failed, so that nothing is
 // frozen any more.
-func (m *Machine) closeIfDone(o *Order) {
-	if !o.all(PartFailed, PartThawed) {
+func (m *Machine) closeIfDone(o *schema.Order) {
+	if !allPartsAre(o, schema.PartFailed, schema.PartThawed) {
 		return
 	}
 	// Change a copy, since earlier events point to o.
 	done := *o
-	done.State, done.Closed = OrderClosed, m.now
+	done.State, done.Closed = schema.OrderClosed, m.now
 	i := slices.Index(m.orders.open, o)
 	m.orders.open = slices.Delete(m.orders.open, i, i+1)
 	m.orders.remember(&done)
-	m.orderEvent(EventOrderClosed, &done)
+	m.orderEvent(schema.EventOrderClosed, &done)
 	if done.ReleaseLock {
 		if cl := m.holds.byKey.get(uint64(done.Fence)); cl != nil {
-			m.endHold(cl, CauseOrder, done.By)
+			m.endHold(cl, schema.CauseOrder, done.By)
 		}
 	}
 }
 
 // remember keeps a closed order, and drops the oldest ones if there are too many.
-func (l *orders) remember(o *Order) {
+func (l *orders) remember(o *schema.Order) {
 	l.closed = append(l.closed, o)
 	n := 0
 	for _, o := range l.closed {
 		n += len(o.Parts)
 	}
-	for len(l.closed) > MaxClosed || n > maxClosedParts && len(l.closed) > 1 {
+	for len(l.closed) > schema.MaxClosed || n > schema.MaxClosedParts && len(l.closed) > 1 {
 		n -= len(l.closed[0].Parts)
 		l.closed[0] = nil
 		l.closed = l.closed[1:]
@@ -145,7 +147,7 @@ func (l *orders) remember(o *Order) {
 
 // eachOrder calls f(o) for each open order o where concerns(o) is true, lowest id first.
 // f may end other orders.
-func (m *Machine) eachOrder(concerns func(*Order) bool, f func(*Order)) {
+func (m *Machine) eachOrder(concerns func(*schema.Order) bool, f func(*schema.Order)) {
 	if !slices.ContainsFunc(m.orders.open, concerns) {
 		return // nearly always
 	}
@@ -158,29 +160,29 @@ func (m *Machine) eachOrder(concerns func(*Order) bool, f func(*Order)) {
 
 // expireOrders ends the orders whose deadline has come, sorted by id.
 func (m *Machine) expireOrders() {
-	due := func(o *Order) bool {
+	due := func(o *schema.Order) bool {
 		at, ok := o.Deadline()
 		return ok && at <= m.now
 	}
-	m.eachOrder(due, func(o *Order) {
-		reason, text := OrderDeadline, ""
-		switch end, timed := expiry(o.Went, o.Timeout); {
-		case o.State == OrderPreparing:
-			reason, text = OrderFailed, o.missing(PartReady, "not ready", orderPrepare)
-		case o.State == OrderFreezing && (!timed || end > m.now):
+	m.eachOrder(due, func(o *schema.Order) {
+		reason, text := schema.OrderDeadline, ""
+		switch end, timed := schema.Expiry(o.Went, o.Timeout); {
+		case o.State == schema.OrderPreparing:
+			reason, text = schema.OrderFailed, missingParts(o, schema.PartReady, "not ready", schema.OrderPrepare)
+		case o.State == schema.OrderFreezing && (!timed || end > m.now):
 			what := "not frozen"
 			if o.Within != 0 {
 				what = "not done"
 			}
-			reason, text = OrderFailed, o.missing(PartFrozen, what, o.within())
+			reason, text = schema.OrderFailed, missingParts(o, schema.PartFrozen, what, o.FreezeTime())
 		}
 		m.endOrder(m.editOrder(o), reason, "", text)
 	})
 }
 
-// missing lists the nodes that have not reached state in time, for example "not ready within 60 s:
+// missingParts lists the nodes that have not reached state in time, for example "not ready within 60 s:
 // n1, n2, n3, 4 more".
-func (o *Order) missing(state PartState, what string, within Millis) string {
+func missingParts(o *schema.Order, state schema.PartState, what string, within schema.Millis) string {
 	var list []string
 	n := 0
 	for _, p := range o.Parts {
@@ -201,31 +203,31 @@ func (o *Order) missing(state PartState, what string, within Millis) string {
 }
 
 // holdEnded ends the orders that belong to a hold that has ended.
-func (m *Machine) holdEnded(f Fence) {
-	under := func(o *Order) bool { return o.Fence == f && !o.IsOver() }
-	m.eachOrder(under, func(o *Order) { m.endOrder(m.editOrder(o), OrderLock, "", "") })
+func (m *Machine) holdEnded(f schema.Fence) {
+	under := func(o *schema.Order) bool { return o.Fence == f && !o.IsOver() }
+	m.eachOrder(under, func(o *schema.Order) { m.endOrder(m.editOrder(o), schema.OrderLock, "", "") })
 }
 
 // nodeLost ends the orders that need a node which is disconnected, or has gone. A disconnected node
 // may still be frozen, so its part stays open until the node reports the thaw or is gone.
-func (m *Machine) nodeLost(n Node, reason OrderReason) {
-	gone := reason == OrderNodeGone
-	needs := func(o *Order) bool {
+func (m *Machine) nodeLost(n schema.Node, reason schema.OrderReason) {
+	gone := reason == schema.OrderNodeGone
+	needs := func(o *schema.Order) bool {
 		p := o.Part(n.Incarnation)
-		abandonsPart := p != nil && gone && !p.State.final()
+		abandonsPart := p != nil && gone && !isFinal(p.State)
 		involved := p != nil || o.Requester == n.Incarnation
 		return abandonsPart || involved && !o.IsOver()
 	}
-	m.eachOrder(needs, func(o *Order) {
+	m.eachOrder(needs, func(o *schema.Order) {
 		o = m.editOrder(o)
-		i := o.part(n.Incarnation)
+		i := o.PartIndex(n.Incarnation)
 		if i < 0 {
-			m.endOrder(o, OrderRequester, n.Name, "")
+			m.endOrder(o, schema.OrderRequester, n.Name, "")
 			return
 		}
-		if gone && !o.Parts[i].State.final() {
+		if gone && !isFinal(o.Parts[i].State) {
 			p := *o.Parts[i]
-			p.State, p.Cause = PartThawed, ThawGone
+			p.State, p.Cause = schema.PartThawed, schema.ThawGone
 			o.Parts[i] = &p
 		}
 		m.endOrder(o, reason, n.Name, "")
@@ -234,9 +236,9 @@ func (m *Machine) nodeLost(n Node, reason OrderReason) {
 
 // nameLost ends the orders that need a node with this name. The node was removed, or a new
 // incarnation has joined with its name.
-func (m *Machine) nameLost(name string, reason OrderReason) {
-	needs := func(o *Order) bool {
-		return !o.IsOver() && slices.ContainsFunc(o.Parts, func(p *OrderPart) bool { return p.Name == name })
+func (m *Machine) nameLost(name string, reason schema.OrderReason) {
+	needs := func(o *schema.Order) bool {
+		return !o.IsOver() && slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.Name == name })
 	}
-	m.eachOrder(needs, func(o *Order) { m.endOrder(m.editOrder(o), reason, name, "") })
+	m.eachOrder(needs, func(o *schema.Order) { m.endOrder(m.editOrder(o), reason, name, "") })
 }

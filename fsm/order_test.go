@@ -5,10 +5,11 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
-	"math"
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // tableWithOrders returns a table with an order in every state.
@@ -16,15 +17,15 @@ func tableWithOrders(t testing.TB) *Machine {
 	t.Helper()
 	m := New()
 	for i := range 3 {
-		apply(m, NodeJoin{Name: fmt.Sprint("n", i+1), Nonce: [16]byte{byte(i + 1)}})
+		apply(m, schema.NodeJoin{Name: fmt.Sprint("n", i+1), Nonce: [16]byte{byte(i + 1)}})
 	}
-	apply(m, Acquire{Owner: "ann", Locks: []string{"a"}})
+	apply(m, schema.Acquire{Owner: "ann", Locks: []string{"a"}})
 	open := func(nonce byte, nodes ...string) {
-		c := OrderOpen{
+		c := schema.OrderOpen{
 			Nonce: [16]byte{nonce}, By: "root@h", Action: "freeze", Spec: []byte("{}"), Nodes: nodes, AllNodes: len(nodes) == 0,
 			Timeout: 50, Fence: 1, ReleaseLock: nonce == 9,
 		}
-		if r := apply(m, c).Results[0]; r.Code != Done {
+		if r := apply(m, c).Results[0]; r.Code != schema.Done {
 			t.Fatalf("got %+v, want done", r)
 		}
 	}
@@ -33,36 +34,36 @@ func tableWithOrders(t testing.TB) *Machine {
 	open(3, "n1")
 	open(4, "n2", "n3")
 	open(5, "n1")
-	for _, c := range []Command{
-		OrderReport{Order: 1, Node: 1, State: PartReady},
-		OrderReport{Order: 2, Node: 1, State: PartReady},
-		OrderReport{Order: 2, Node: 2, State: PartReady},
-		OrderReport{Order: 2, Node: 2, State: PartFrozen, Text: "3 processes", Took: 5},
-		OrderReport{Order: 3, Node: 1, State: PartReady},
-		OrderReport{Order: 3, Node: 1, State: PartFrozen},
-		OrderReport{Order: 4, Node: 2, State: PartFailed, Text: "no"},
-		OrderReport{Order: 5, Node: 1, State: PartReady},
-		OrderReport{Order: 5, Node: 1, State: PartThawed, Cause: ThawQuorum},
+	for _, c := range []schema.Command{
+		schema.OrderReport{Order: 1, Node: 1, State: schema.PartReady},
+		schema.OrderReport{Order: 2, Node: 1, State: schema.PartReady},
+		schema.OrderReport{Order: 2, Node: 2, State: schema.PartReady},
+		schema.OrderReport{Order: 2, Node: 2, State: schema.PartFrozen, Text: "3 processes", Took: 5},
+		schema.OrderReport{Order: 3, Node: 1, State: schema.PartReady},
+		schema.OrderReport{Order: 3, Node: 1, State: schema.PartFrozen},
+		schema.OrderReport{Order: 4, Node: 2, State: schema.PartFailed, Text: "no"},
+		schema.OrderReport{Order: 5, Node: 1, State: schema.PartReady},
+		schema.OrderReport{Order: 5, Node: 1, State: schema.PartThawed, Cause: schema.ThawQuorum},
 	} {
-		m.Apply(Entry{Now: m.Now() + 1, Proposals: []Proposal{{Command: c}}})
+		m.Apply(schema.Entry{Now: m.Now() + 1, Proposals: []schema.Proposal{{Command: c}}})
 	}
 	mustCheck(t, m)
-	for i, want := range []OrderState{OrderPreparing, OrderFreezing, OrderFrozen, OrderThawing, OrderClosed} {
-		if o := m.Order(OrderID(i + 1)); o == nil || o.State != want {
+	for i, want := range []schema.OrderState{schema.OrderPreparing, schema.OrderFreezing, schema.OrderFrozen, schema.OrderThawing, schema.OrderClosed} {
+		if o := m.Order(schema.OrderID(i + 1)); o == nil || o.State != want {
 			t.Fatalf("got order %d as %+v, want state %v", i+1, o, want)
 		}
 	}
 	return m
 }
 
-func fullOrderEvent(t testing.TB) Event {
+func fullOrderEvent(t testing.TB) schema.Event {
 	o := tableWithOrders(t).Order(2)
-	return Event{Kind: EventOrderFreezing, By: o.By, At: 7, Order: o.For(2)}
+	return schema.Event{Kind: schema.EventOrderFreezing, By: o.By, At: 7, Order: o.For(2)}
 }
 
 // TestCheckFindsDamagedOrders damages one part of the orders at a time. Check must find it.
 func TestCheckFindsDamagedOrders(t *testing.T) {
-	edit := func(id OrderID, f func(o *Order)) func(m *Machine) {
+	edit := func(id schema.OrderID, f func(o *schema.Order)) func(m *Machine) {
 		return func(m *Machine) {
 			o := m.Order(id)
 			for i, p := range o.Parts {
@@ -76,33 +77,33 @@ func TestCheckFindsDamagedOrders(t *testing.T) {
 		want   string
 		damage func(m *Machine)
 	}{
-		"two orders with one id":    {"I14", edit(2, func(o *Order) { o.ID = 1 })},
+		"two orders with one id":    {"I14", edit(2, func(o *schema.Order) { o.ID = 1 })},
 		"an id above the last one":  {"I14", func(m *Machine) { m.orders.last = 4 }},
-		"two orders with one nonce": {"I14", edit(5, func(o *Order) { o.Nonce[0] = 1 })},
-		"closed among open":         {"I14", edit(4, func(o *Order) { o.State = OrderClosed })},
-		"open among closed":         {"I14", edit(5, func(o *Order) { o.State = OrderThawing })},
-		"no user":                   {"I14", edit(1, func(o *Order) { o.By = "" })},
+		"two orders with one nonce": {"I14", edit(5, func(o *schema.Order) { o.Nonce[0] = 1 })},
+		"closed among open":         {"I14", edit(4, func(o *schema.Order) { o.State = schema.OrderClosed })},
+		"open among closed":         {"I14", edit(5, func(o *schema.Order) { o.State = schema.OrderThawing })},
+		"no user":                   {"I14", edit(1, func(o *schema.Order) { o.By = "" })},
 		"too many closed orders": {"I14", func(m *Machine) {
-			for range MaxClosed {
+			for range schema.MaxClosed {
 				m.orders.closed = append(m.orders.closed, m.orders.closed[0])
 			}
 		}},
-		"no parts":                       {"I15", edit(1, func(o *Order) { o.Parts = nil })},
-		"ended without a reason":         {"I15", edit(4, func(o *Order) { o.Reason = OrderOpenStill })},
-		"a reason, but not ended":        {"I15", edit(3, func(o *Order) { o.Reason = OrderThawed })},
-		"all ready, but still preparing": {"I15", edit(1, func(o *Order) { o.Parts[1].State, o.Parts[2].State = PartReady, PartReady })},
-		"freezing before all are ready":  {"I15", edit(2, func(o *Order) { o.Parts[0].State = PartPreparing })},
-		"frozen, but one node is not":    {"I15", edit(3, func(o *Order) { o.Parts[0].State = PartReady })},
-		"all thawed, but not closed":     {"I15", edit(4, func(o *Order) { o.Parts[1].State, o.Parts[1].Cause = PartThawed, ThawAsked })},
-		"closed with a frozen node":      {"I15", edit(5, func(o *Order) { o.Parts[0].State, o.Parts[0].Cause = PartFrozen, ThawNone })},
-		"two parts of a node":            {"I15", edit(1, func(o *Order) { o.Parts[2].Node = 1 })},
-		"thawed without a cause":         {"I15", edit(5, func(o *Order) { o.Parts[0].Cause = ThawNone })},
-		"a node that is gone":            {"I16", edit(1, func(o *Order) { o.Parts[1].Node = 77 })},
+		"no parts":                       {"I15", edit(1, func(o *schema.Order) { o.Parts = nil })},
+		"ended without a reason":         {"I15", edit(4, func(o *schema.Order) { o.Reason = schema.OrderOpenStill })},
+		"a reason, but not ended":        {"I15", edit(3, func(o *schema.Order) { o.Reason = schema.OrderThawed })},
+		"all ready, but still preparing": {"I15", edit(1, func(o *schema.Order) { o.Parts[1].State, o.Parts[2].State = schema.PartReady, schema.PartReady })},
+		"freezing before all are ready":  {"I15", edit(2, func(o *schema.Order) { o.Parts[0].State = schema.PartPreparing })},
+		"frozen, but one node is not":    {"I15", edit(3, func(o *schema.Order) { o.Parts[0].State = schema.PartReady })},
+		"all thawed, but not closed":     {"I15", edit(4, func(o *schema.Order) { o.Parts[1].State, o.Parts[1].Cause = schema.PartThawed, schema.ThawAsked })},
+		"closed with a frozen node":      {"I15", edit(5, func(o *schema.Order) { o.Parts[0].State, o.Parts[0].Cause = schema.PartFrozen, schema.ThawNone })},
+		"two parts of a node":            {"I15", edit(1, func(o *schema.Order) { o.Parts[2].Node = 1 })},
+		"thawed without a cause":         {"I15", edit(5, func(o *schema.Order) { o.Parts[0].Cause = schema.ThawNone })},
+		"a node that is gone":            {"I16", edit(1, func(o *schema.Order) { o.Parts[1].Node = 77 })},
 		"a disconnected node":            {"I16", func(m *Machine) { m.session(3).node.Away = true }},
-		"a hold that has ended":          {"I16", edit(1, func(o *Order) { o.Fence = 77 })},
-		"a requester that is gone":       {"I16", edit(1, func(o *Order) { o.Requester = 77 })},
+		"a hold that has ended":          {"I16", edit(1, func(o *schema.Order) { o.Fence = 77 })},
+		"a requester that is gone":       {"I16", edit(1, func(o *schema.Order) { o.Requester = 77 })},
 		"past its deadline":              {"I17", func(m *Machine) { m.now += 100 }},
-		"ended in the future":            {"I17", edit(4, func(o *Order) { o.Ended = 100 })},
+		"ended in the future":            {"I17", edit(4, func(o *schema.Order) { o.Ended = 100 })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := tableWithOrders(t)
@@ -125,31 +126,31 @@ func TestOrdersAreBounded(t *testing.T) {
 	if err := before.Encode(keep); err != nil {
 		t.Fatal(err)
 	}
-	next := func(i int) Result {
-		return apply(m, OrderOpen{Nonce: [16]byte{1, byte(i), byte(i >> 8)}, By: "b", Action: "a", AllNodes: true}).Results[0]
+	next := func(i int) schema.Result {
+		return apply(m, schema.OrderOpen{Nonce: [16]byte{1, byte(i), byte(i >> 8)}, By: "b", Action: "a", AllNodes: true}).Results[0]
 	}
 	open, _ := m.Orders()
-	for i := len(open); i < MaxOpenOrders; i++ {
-		if r := next(i); r.Code != Done {
+	for i := len(open); i < schema.MaxOpenOrders; i++ {
+		if r := next(i); r.Code != schema.Done {
 			t.Fatalf("got %+v, want done", r)
 		}
 	}
-	if r := next(1000); r.Code != Refused || !strings.Contains(r.Reason, "64 orders are already open") {
+	if r := next(1000); r.Code != schema.Refused || !strings.Contains(r.Reason, "64 orders are already open") {
 		t.Errorf("got %+v, want refused", r)
 	}
 	for i := range 3 {
-		apply(m, NodeGone{Node: Incarnation(i + 1)})
+		apply(m, schema.NodeGone{Node: schema.Incarnation(i + 1)})
 	}
 	mustCheck(t, m)
-	apply(m, NodeJoin{Name: "n1", Nonce: [16]byte{7}})
-	for i := range MaxClosed {
+	apply(m, schema.NodeJoin{Name: "n1", Nonce: [16]byte{7}})
+	for i := range schema.MaxClosed {
 		id := next(2000 + i).Order
-		apply(m, OrderReport{Order: id, Node: 4, State: PartFailed, Text: "no"})
+		apply(m, schema.OrderReport{Order: id, Node: 4, State: schema.PartFailed, Text: "no"})
 	}
 	mustCheck(t, m)
 	open, closed := m.Orders()
-	if len(open) != 0 || len(closed) != MaxClosed || closed[0].Parts[0].Node != 4 {
-		t.Errorf("got %d open and %d closed orders, want 0 and %d", len(open), len(closed), MaxClosed)
+	if len(open) != 0 || len(closed) != schema.MaxClosed || closed[0].Parts[0].Node != 4 {
+		t.Errorf("got %d open and %d closed orders, want 0 and %d", len(open), len(closed), schema.MaxClosed)
 	}
 	var is bytes.Buffer
 	keep = func(b []byte) error { is.Write(b); return nil }
@@ -161,10 +162,10 @@ func TestOrdersAreBounded(t *testing.T) {
 // TestRestoredTableContinuesOrders restores tables with orders, with and without other optional
 // parts in the snapshot. The restored table then behaves like the original.
 func TestRestoredTableContinuesOrders(t *testing.T) {
-	for name, before := range map[string][]Command{
+	for name, before := range map[string][]schema.Command{
 		"alone":                 nil,
-		"with a removed server": {RemoveServer{ID: "x"}},
-		"with all parts":        {NodeJoin{Name: "n9", Nonce: [16]byte{99}}, NodesAway{Nodes: []Incarnation{4}}, RemoveServer{ID: "x"}},
+		"with a removed server": {schema.RemoveServer{ID: "x"}},
+		"with all parts":        {schema.NodeJoin{Name: "n9", Nonce: [16]byte{99}}, schema.NodesAway{Nodes: []schema.Incarnation{4}}, schema.RemoveServer{ID: "x"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := tableWithOrders(t)
@@ -175,11 +176,11 @@ func TestRestoredTableContinuesOrders(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, c := range []Command{
-				OrderReport{Order: 2, Node: 1, State: PartFrozen},
-				OrderEnd{Order: 2, By: "b", Reason: OrderThawed},
-				OrderOpen{Nonce: [16]byte{5}, By: "b", Action: "a", AllNodes: true},
-				NodeGone{Node: 2},
+			for _, c := range []schema.Command{
+				schema.OrderReport{Order: 2, Node: 1, State: schema.PartFrozen},
+				schema.OrderEnd{Order: 2, By: "b", Reason: schema.OrderThawed},
+				schema.OrderOpen{Nonce: [16]byte{5}, By: "b", Action: "a", AllNodes: true},
+				schema.NodeGone{Node: 2},
 			} {
 				apply(m, c)
 				apply(restored, c)
@@ -211,7 +212,7 @@ func TestOldSnapshotCanBeRead(t *testing.T) {
 	if open, closed := m.Orders(); len(open)+len(closed) > 0 {
 		t.Error("the old snapshot has orders, want none")
 	}
-	if r := apply(m, OrderOpen{Nonce: [16]byte{1}, By: "b", Action: "a", AllNodes: true}).Results[0]; r.Order != 1 {
+	if r := apply(m, schema.OrderOpen{Nonce: [16]byte{1}, By: "b", Action: "a", AllNodes: true}).Results[0]; r.Order != 1 {
 		t.Errorf("open an order: got %+v, want order 1", r)
 	}
 }
@@ -232,34 +233,6 @@ func TestRestoreRefusesBadOrders(t *testing.T) {
 			t.Errorf("%s: restored, want an error", name)
 		} else {
 			wantDecodeError(t, err)
-		}
-	}
-}
-
-// TestOrderTimesAreBounded gives orders very long times. The longest valid time is accepted.
-// Longer times are refused, because they could overflow when they are converted to another
-// unit.
-func TestOrderTimesAreBounded(t *testing.T) {
-	for _, c := range []Command{
-		OrderOpen{Nonce: [16]byte{1}, By: "b", Action: "a", AllNodes: true, Timeout: MaxOrderTimeout},
-		OrderReport{Order: 1, Node: 1, State: PartFrozen, Took: MaxOrderTimeout},
-	} {
-		if _, rest, err := DecodeProposal(AppendProposal(nil, Proposal{Command: c})); err != nil || len(rest) > 0 || Validate(c) != nil {
-			t.Errorf("%+v: got %v when decoded and %v when validated, want no error", c, err, Validate(c))
-		}
-	}
-	for _, over := range []Millis{MaxOrderTimeout + 1, math.MaxInt64 / 1_000_000, math.MaxInt64, math.MaxUint64} {
-		for _, c := range []Command{
-			OrderOpen{Nonce: [16]byte{1}, By: "b", Action: "a", AllNodes: true, Timeout: over},
-			OrderOpen{Nonce: [16]byte{1}, By: "b", Action: "a", AllNodes: true, Within: over},
-			OrderReport{Order: 1, Node: 1, State: PartFrozen, Took: over},
-		} {
-			if err := Validate(c); err == nil || !strings.Contains(err.Error(), "at most 365 days") {
-				t.Errorf("%+v: got %v, want at most 365 days", c, err)
-			}
-			if _, _, err := DecodeProposal(AppendProposal(nil, Proposal{Command: c})); err == nil {
-				t.Errorf("%+v: decoded, want an error", c)
-			}
 		}
 	}
 }

@@ -3,15 +3,11 @@ package fsm
 import (
 	"fmt"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// NodeReturned says that the proposing node has been without a leader for longer than an election
-// takes. So its clients were out of contact until now. It needs [FormatOutages].
-type NodeReturned struct{}
-
-func (NodeReturned) kind() byte { return kindNodeReturned }
-
-func (m *Machine) nodeReturned(n Incarnation) {
+func (m *Machine) nodeReturned(n schema.Incarnation) {
 	if s := m.session(n); s != nil {
 		s.node.Returned = m.now
 		for _, c := range s.claims() {
@@ -27,8 +23,8 @@ func (m *Machine) markReturned(c *claim) {
 }
 
 // lastReturn returns Wait.Returned for a new request.
-func (m *Machine) lastReturn(ask Ask, returnsNow bool) Millis {
-	if returnsNow && m.format >= FormatOutages {
+func (m *Machine) lastReturn(ask schema.Ask, returnsNow bool) schema.Millis {
+	if returnsNow && m.format >= schema.FormatOutages {
 		return m.now
 	}
 	if s := m.session(ask.Node); s != nil {
@@ -40,14 +36,14 @@ func (m *Machine) lastReturn(ask Ask, returnsNow bool) Millis {
 // noteMissedFailovers is called before waiters of disconnected nodes return to their queues. A waiter
 // that was away when a holder's time ran out counts as out of contact, however briefly.
 func (m *Machine) noteMissedFailovers(claims ...*claim) {
-	if m.format < FormatOutages {
+	if m.format < schema.FormatOutages {
 		return
 	}
 	for _, c := range claims {
 		m.unforfeit(c)
 	}
 	for _, c := range claims {
-		if slices.ContainsFunc(m.contests(c.wait.Request.parent(), m.OpenLocks(&c.wait.Request)), func(v contest) bool { return v.has(ContactUnwanted) }) {
+		if slices.ContainsFunc(m.contests(c.wait.Request.Parent(), m.OpenLocks(&c.wait.Request)), func(v contest) bool { return v.has(schema.ContactUnwanted) }) {
 			m.markReturned(c)
 		}
 	}
@@ -65,13 +61,13 @@ func (m *Machine) unforfeit(waiter *claim) {
 	if m.format < formatFlapping || len(m.unrenewed) == 0 {
 		return
 	}
-	for _, contest := range m.contests(waiter.wait.Request.parent(), m.OpenLocks(&waiter.wait.Request)) {
+	for _, contest := range m.contests(waiter.wait.Request.Parent(), m.OpenLocks(&waiter.wait.Request)) {
 		if contest.hasQueue() {
 			continue
 		}
-		for _, c := range contest.holdersWith(ContactForfeit) {
+		for _, c := range contest.holdersWith(schema.ContactForfeit) {
 			if !m.isWanted(c.hold) {
-				m.setContact(c, ContactUnwanted, 0)
+				m.setContact(c, schema.ContactUnwanted, 0)
 			}
 		}
 	}
@@ -79,7 +75,7 @@ func (m *Machine) unforfeit(waiter *claim) {
 
 // firstReturn returns since when some waiter for a hold has been in contact. It is 0 if there is no
 // waiter, or if one has been in contact since the last renewal.
-func (m *Machine) firstReturn(h *Hold) (first Millis) {
+func (m *Machine) firstReturn(h *schema.Hold) (first schema.Millis) {
 	for _, contest := range m.contestsOf(h) {
 		switch at := contest.firstReturn(); {
 		case !contest.hasQueue():
@@ -94,20 +90,20 @@ func (m *Machine) firstReturn(h *Hold) (first Millis) {
 
 // deservesRespite reports whether a request that returned at this time is too recent a witness of the
 // holder's silence.
-func (m *Machine) deservesRespite(h *Hold, returned Millis) bool {
+func (m *Machine) deservesRespite(h *schema.Hold, returned schema.Millis) bool {
 	recentWitness := returned > h.Renewed && m.now-returned <= h.Failover
 	endsAnyway := h.Ending != nil && !h.GivingWay()
 	return recentWitness && !endsAnyway
 }
 
 // respite counts a hold's Failover from the return of a request.
-func (m *Machine) respite(c *claim, returned Millis) {
+func (m *Machine) respite(c *claim, returned schema.Millis) {
 	h := *c.hold
-	h.refresh(returned)
-	if late, _ := h.contactDeadline(); late > m.now {
+	refreshHold(&h, returned)
+	if late, _ := h.ContactDeadline(); late > m.now {
 		m.replaceHold(c, &h)
 	} else {
-		m.setContact(c, ContactWanted, max(h.Failover-(m.now-returned), h.headStart()))
+		m.setContact(c, schema.ContactWanted, max(h.Failover-(m.now-returned), h.HeadStart()))
 	}
 }
 
@@ -116,11 +112,11 @@ const formatRespiteCalls = 13
 
 // respiteDue is respite for a hold whose time is over. However little time that adds, the hold becomes late
 // again, because the waiters may have lost contact since their roll call.
-func (m *Machine) respiteDue(c *claim, returned Millis) {
+func (m *Machine) respiteDue(c *claim, returned schema.Millis) {
 	m.respite(c, returned)
-	if m.format >= formatRespiteCalls && c.hold.Contact == ContactWanted {
+	if m.format >= formatRespiteCalls && c.hold.Contact == schema.ContactWanted {
 		h := *c.hold
-		h.refresh(returned)
+		refreshHold(&h, returned)
 		m.replaceHold(c, &h)
 		m.markLate(c)
 	}
@@ -128,12 +124,12 @@ func (m *Machine) respiteDue(c *claim, returned Millis) {
 
 // respiteUnwanted gives respite to the unwanted holders of a request's locks. It cannot wait for the
 // end of their head start, because the request may be gone by then.
-func (m *Machine) respiteUnwanted(w *Wait) {
+func (m *Machine) respiteUnwanted(w *schema.Wait) {
 	if w.Returned == 0 || len(m.unrenewed) == 0 || m.heldBackByDrain(&w.Request) {
 		return
 	}
-	for _, contest := range m.contests(w.Request.parent(), m.OpenLocks(&w.Request)) {
-		for _, c := range contest.holdersWith(ContactUnwanted) {
+	for _, contest := range m.contests(w.Request.Parent(), m.OpenLocks(&w.Request)) {
+		for _, c := range contest.holdersWith(schema.ContactUnwanted) {
 			if m.deservesRespite(c.hold, w.Returned) {
 				m.respite(c, w.Returned)
 			}
@@ -147,16 +143,16 @@ const formatLostWaiters = 12
 // respiteForfeit gives respite to the forfeit holders of a new waiter's locks, if nobody waits for them. The waiter
 // may have begun their time to return itself, and then have lost its place in the same outage. A request without
 // Block gives none, because its node repeats it as one that has returned.
-func (m *Machine) respiteForfeit(w *Wait) {
+func (m *Machine) respiteForfeit(w *schema.Wait) {
 	hasReturned := m.format >= formatLostWaiters && w.Request.Block && w.Returned != 0
 	if !hasReturned || len(m.unrenewed) == 0 || m.heldBackByDrain(&w.Request) {
 		return
 	}
-	for _, contest := range m.contests(w.Request.parent(), m.OpenLocks(&w.Request)) {
+	for _, contest := range m.contests(w.Request.Parent(), m.OpenLocks(&w.Request)) {
 		if contest.hasQueue() {
 			continue
 		}
-		for _, c := range contest.holdersWith(ContactForfeit) {
+		for _, c := range contest.holdersWith(schema.ContactForfeit) {
 			if !m.isWanted(c.hold) && m.deservesRespite(c.hold, w.Returned) {
 				m.respite(c, w.Returned)
 			}
@@ -165,14 +161,14 @@ func (m *Machine) respiteForfeit(w *Wait) {
 }
 
 func (m *Machine) checkReturns() error {
-	var last Millis
+	var last schema.Millis
 	for _, s := range m.sessions {
 		last = max(last, s.node.Returned)
 	}
 	for _, c := range m.waits.claims {
 		last = max(last, c.wait.Returned)
 	}
-	if last > m.now || last != 0 && m.format < FormatOutages {
+	if last > m.now || last != 0 && m.format < schema.FormatOutages {
 		return fmt.Errorf("I23: a waiter or a node has returned in the future, or in a table of format %d", m.format)
 	}
 	return nil

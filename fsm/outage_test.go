@@ -2,20 +2,22 @@ package fsm
 
 import (
 	"errors"
-	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // tableAfterOutage returns a table with a node and a waiter that have returned, and a pin with a name.
 func tableAfterOutage(t testing.TB) *Machine {
 	m := New()
-	apply(m, UseFormat{Format: FormatOutages}, NodeJoin{Name: "n1", Nonce: [16]byte{1}},
-		Acquire{Owner: "ann", Locks: []string{"a"}, Extras: Extras{Failover: 10_000}},
-		Renew{Owner: "ann", Fence: 1, Pin: Pin{Turn: 2, Pinned: true}, PinnedBy: "sudo (pid 4711)"})
-	m.Apply(Entry{Now: 300, Proposals: []Proposal{
-		{Ask: Ask{1, 1}, Command: NodeReturned{}},
-		{Ask: Ask{1, 2}, Command: Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}},
+	apply(m, schema.UseFormat{Format: schema.FormatOutages}, schema.NodeJoin{Name: "n1", Nonce: [16]byte{1}},
+		schema.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: schema.Extras{Failover: 10_000}},
+		schema.Renew{Owner: "ann", Fence: 1, Pin: schema.Pin{Turn: 2, Pinned: true}, PinnedBy: "sudo (pid 4711)"})
+	m.Apply(schema.Entry{Now: 300, Proposals: []schema.Proposal{
+		{Ask: schema.Ask{Node: 1, Seq: 1}, Command: schema.NodeReturned{}},
+		{Ask: schema.Ask{Node: 1, Seq: 2}, Command: schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}},
 	}})
 	mustCheck(t, m)
 	return m
@@ -35,29 +37,13 @@ func TestCheckFindsImpossibleReturnsAndPins(t *testing.T) {
 	for name, damage := range map[string]func(*Machine){
 		"node from the future":   func(m *Machine) { m.sessions[0].node.Returned++ },
 		"waiter from the future": func(m *Machine) { m.Snapshot().Waits()[0].Returned++ },
-		"earlier format":         func(m *Machine) { m.format = FormatNotice },
+		"earlier format":         func(m *Machine) { m.format = schema.FormatNotice },
 	} {
 		m := tableAfterOutage(t)
 		damage(m)
 		_, err := restoreFlawless(encode(t, m))
-		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "I23") {
+		if !errors.Is(err, wire.ErrCorrupt) || !strings.Contains(err.Error(), "I23") {
 			t.Errorf("%s: got %v, want a violation of I23", name, err)
-		}
-	}
-}
-
-func TestFormat6GetsOnlyCommandsThatItKnows(t *testing.T) {
-	pin, named := Pin{Turn: 1, Pinned: true}, Process{Boot: "b" + ByName}
-	for _, c := range []struct{ sent, want Command }{
-		{Renew{Pin: pin, PinnedBy: "sudo"}, Renew{Pin: pin}},
-		{Acquire{Process: named, Returned: true}, Acquire{Process: named}},
-		{sent: Forget{Wait: true}},
-		{sent: NodeReturned{}},
-		{sent: Reclaim{}},
-	} {
-		got, err := ForFormat(c.sent, FormatNotice)
-		if !reflect.DeepEqual(got, c.want) || errors.Is(err, ErrFormat) != (c.want == nil) {
-			t.Errorf("%+v: got %+v and %v, want %+v", c.sent, got, err, c.want)
 		}
 	}
 }

@@ -4,25 +4,27 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // partQueue names the waiters for parts of one lock of one parent, except those that are passed over or barred.
 // Without a lock, it names all waiters for parts of the parent.
 type partQueue struct {
-	parent Fence
+	parent schema.Fence
 	lock   string
 }
 
 // partLine has the waiters of a partQueue.
 type partLine struct {
 	rankTree
-	parent   Fence
+	parent   schema.Fence
 	division *division // nil for the queue without a lock; it may outlast the parent until grantParts
 }
 
 // countPartWaiter enters a waiter for a part in its queues if n is 1, and removes it if n is -1.
 func (m *Machine) countPartWaiter(c *claim, n int) {
-	parent := c.wait.Request.parent()
+	parent := c.wait.Request.Parent()
 	m.countInLine(partQueue{parent: parent}, c, n)
 	for i := 0; i < len(c.locks()) && !c.absent; i++ {
 		if !c.seats()[i].lock.bars(c) {
@@ -40,7 +42,7 @@ func (m *Machine) countInLine(q partQueue, c *claim, n int) {
 			line.division = m.division(q.parent, q.lock)
 		}
 	}
-	line.count(c.wait.rank(), &c.seats()[0], n)
+	line.count(c.wait.Rank(), &c.seats()[0], n)
 	if line.n == 0 {
 		delete(m.parts, q)
 	}
@@ -50,7 +52,7 @@ func (m *Machine) countInLine(q partQueue, c *claim, n int) {
 	}
 	d.queued += n
 	d.returns.count(c.wait.Returned, n)
-	i, found := slices.BinarySearchFunc(d.lines, q.parent, func(l *partLine, f Fence) int { return cmp.Compare(l.parent, f) })
+	i, found := slices.BinarySearchFunc(d.lines, q.parent, func(l *partLine, f schema.Fence) int { return cmp.Compare(l.parent, f) })
 	if !found {
 		d.lines = slices.Insert(d.lines, i, line)
 	} else if line.n == 0 {
@@ -69,7 +71,7 @@ func (m *Machine) setAbsent(c *claim, absent bool) {
 // passOverParts does the work of passOver for those claims that wait for parts, and are newly passed over.
 func (m *Machine) passOverParts(claims ...*claim) {
 	for _, c := range claims {
-		if c.wait.Request.parent() != 0 && !c.absent && m.PassedOver(c.wait) {
+		if c.wait.Request.Parent() != 0 && !c.absent && m.PassedOver(c.wait) {
 			m.setAbsent(c, true)
 		}
 	}
@@ -94,7 +96,7 @@ func (m *Machine) requeueParts(claims []*claim) {
 }
 
 // markPartsDirty makes grantParts check the waiters of a parent.
-func (m *Machine) markPartsDirty(parent Fence) {
+func (m *Machine) markPartsDirty(parent schema.Fence) {
 	if m.parts[partQueue{parent: parent}] != nil {
 		m.dirtyParents = append(m.dirtyParents, parent)
 	}
@@ -124,9 +126,9 @@ func (m *Machine) partQueues() (list []partQueue) {
 }
 
 // queuesOf returns the queues that reach all waiters that can be granted or must end, under some parents.
-func (m *Machine) queuesOf(parents ...Fence) (list []partQueue) {
+func (m *Machine) queuesOf(parents ...schema.Fence) (list []partQueue) {
 	for _, f := range parents {
-		if !m.Hold(f).givesParts() {
+		if !givesParts(m.Hold(f)) {
 			list = append(list, partQueue{parent: f})
 			continue
 		}
@@ -167,7 +169,7 @@ func (m *Machine) partWaiters(queues []partQueue, blocked map[partQueue]bool) it
 			}
 			last = c.claim
 			if t := m.parts[c.queue]; t != nil && !blocked[c.queue] {
-				if s := t.after(last.wait.rank()); s != nil {
+				if s := t.after(last.wait.Rank()); s != nil {
 					cursors.push(partCursor{c.queue, s.claim})
 				}
 			}

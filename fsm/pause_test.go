@@ -6,6 +6,8 @@ import (
 	"math/rand"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // recoveredTableWithPauses returns a recovered table whose settle time has not passed yet. It has
@@ -15,8 +17,8 @@ func recoveredTableWithPauses(t testing.TB) *Machine {
 	m := tableWithRevokedTokens(t)
 	m.Recover(1_800_000_000, 60_000)
 	apply(m,
-		Pause{Scope: ScopeHost, Name: "h1", By: "root", Reason: "new disk"}, Pause{Scope: ScopeLock, Name: "b"}, Pause{Name: "ci/"},
-		Acquire{Owner: "bob", Locks: []string{"a"}, Block: true, Process: Process{Host: "h1"}},
+		schema.Pause{Scope: schema.ScopeHost, Name: "h1", By: "root", Reason: "new disk"}, schema.Pause{Scope: schema.ScopeLock, Name: "b"}, schema.Pause{Name: "ci/"},
+		schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true, Process: schema.Process{Host: "h1"}},
 	)
 	mustCheck(t, m)
 	return m
@@ -24,12 +26,12 @@ func recoveredTableWithPauses(t testing.TB) *Machine {
 
 func TestDrainedHostIsFoundWithAndWithoutItsDomain(t *testing.T) {
 	m := New()
-	apply(m, UseFormat{Format: FormatPauses}, Pause{Scope: ScopeHost, Name: "n1"}, Pause{Scope: ScopeHost, Name: "n2.a.example"}, Pause{Scope: ScopeLock, Name: "n3"})
+	apply(m, schema.UseFormat{Format: schema.FormatPauses}, schema.Pause{Scope: schema.ScopeHost, Name: "n1"}, schema.Pause{Scope: schema.ScopeHost, Name: "n2.a.example"}, schema.Pause{Scope: schema.ScopeLock, Name: "n3"})
 	for host, want := range map[string]bool{
 		"n1": true, "N1": true, "n1.a.example": true, "n2": true, "N2.A.example": true,
 		"n10": false, "n": false, "n2.b.example": false, "n2.a": false, "n3": false, "": false,
 	} {
-		if got := m.drained(Process{Host: host}); got != want {
+		if got := m.drained(schema.Process{Host: host}); got != want {
 			t.Errorf("%q: got drained %v, want %v", host, got, want)
 		}
 	}
@@ -37,17 +39,17 @@ func TestDrainedHostIsFoundWithAndWithoutItsDomain(t *testing.T) {
 
 func TestTooManyPausesAreRefused(t *testing.T) {
 	m := New()
-	apply(m, UseFormat{Format: FormatPauses})
-	for i := range maxPrefixes {
-		apply(m, Pause{Name: fmt.Sprint(i)})
+	apply(m, schema.UseFormat{Format: schema.FormatPauses})
+	for i := range schema.MaxPrefixes {
+		apply(m, schema.Pause{Name: fmt.Sprint(i)})
 	}
-	if r := apply(m, Pause{Name: "x"}).Results[0]; r.Code != Refused || !strings.Contains(r.Reason, "prefixes") {
+	if r := apply(m, schema.Pause{Name: "x"}).Results[0]; r.Code != schema.Refused || !strings.Contains(r.Reason, "prefixes") {
 		t.Errorf("one prefix too many: got %+v, want a refusal", r)
 	}
-	for i := len(m.pauses); i < maxPauses; i++ { // each command copies the list, so fill it directly
-		m.pauses = append(m.pauses, Paused{Pause: Pause{Scope: ScopeLock, Name: fmt.Sprintf("%05d", i)}})
+	for i := len(m.pauses); i < schema.MaxPauses; i++ { // each command copies the list, so fill it directly
+		m.pauses = append(m.pauses, schema.Paused{Pause: schema.Pause{Scope: schema.ScopeLock, Name: fmt.Sprintf("%05d", i)}})
 	}
-	if r := apply(m, Pause{Scope: ScopeHost, Name: "h"}).Results[0]; r.Code != Refused {
+	if r := apply(m, schema.Pause{Scope: schema.ScopeHost, Name: "h"}).Results[0]; r.Code != schema.Refused {
 		t.Errorf("one pause too many: got %+v, want a refusal", r)
 	}
 	if _, err := restoreFlawless(encode(t, m)); err != nil {
@@ -79,7 +81,7 @@ func TestRecoveredTableKeepsHoldsAndGrantsNothingUntilSettled(t *testing.T) {
 			e := s.entry()
 			e.Now += began
 			for _, v := range m.Apply(e).Events {
-				if v.Kind != EventGranted {
+				if v.Kind != schema.EventGranted {
 					continue
 				}
 				if later++; v.At <= began+settle || v.Fence <= unix<<20 {
@@ -101,11 +103,11 @@ func TestRecoveredTableKeepsHoldsAndGrantsNothingUntilSettled(t *testing.T) {
 func TestHoldsDigestShowsEveryChangeOfAHold(t *testing.T) {
 	m := New()
 	seen := map[uint64]bool{m.Snapshot().HoldsDigest(): true}
-	for _, c := range []Command{
-		Acquire{Owner: "ann", Locks: []string{"a"}},
-		Acquire{Owner: "bob", Locks: []string{"b"}},
-		Acquire{Owner: "ann", Locks: []string{"a"}, Limit: 5},
-		Release{Owner: "bob", Locks: []string{"b"}},
+	for _, c := range []schema.Command{
+		schema.Acquire{Owner: "ann", Locks: []string{"a"}},
+		schema.Acquire{Owner: "bob", Locks: []string{"b"}},
+		schema.Acquire{Owner: "ann", Locks: []string{"a"}, Limit: 5},
+		schema.Release{Owner: "bob", Locks: []string{"b"}},
 	} {
 		apply(m, c)
 		digest := m.Snapshot().HoldsDigest()

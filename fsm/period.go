@@ -1,18 +1,20 @@
 package fsm
 
+import "github.com/lockerd/lockerd/fsm/schema"
+
 // periodMemory is the shortest time for which a schedule remembers a pause between two runs. It is
 // longer than a week, so that one weekend is remembered until the next has ended. It is not much longer,
 // because an outage looks like a pause too.
-const periodMemory = Millis(8 * 24 * 3_600_000)
+const periodMemory = schema.Millis(8 * 24 * 3_600_000)
 
 // periods has the longest times between two starts of a schedule, in two spans of about periodMemory.
 type periods struct {
-	present, previous Millis
-	age               Millis // of the present span
+	present, previous schema.Millis
+	age               schema.Millis // of the present span
 }
 
 // note counts the time between the two latest starts.
-func (p *periods) note(between Millis) {
+func (p *periods) note(between schema.Millis) {
 	p.present, p.age = max(p.present, between), p.age+min(between, periodMemory)
 	if p.age >= periodMemory {
 		*p = periods{previous: p.present}
@@ -24,13 +26,13 @@ const formatDates = 12
 
 // mayHaveLasted reports whether a span on the leaders' wall clocks is credible, although the table has counted only
 // a part of it. The table misses outages, and servers may be off on most of each day. A larger excess is a wrong date.
-func mayHaveLasted(span, counted Millis) bool {
+func mayHaveLasted(span, counted schema.Millis) bool {
 	const maxOffPerOn = 4
 	return span <= counted || span-counted <= periodMemory || (span-counted)/maxOffPerOn <= counted
 }
 
 // timeBetween returns the time between two starts of a schedule.
-func (m *Machine) timeBetween(a, b Moment) Millis {
+func (m *Machine) timeBetween(a, b schema.Moment) schema.Millis {
 	span, counted := a.Until(b), b.Table-min(a.Table, b.Table)
 	if m.format >= formatDates && !mayHaveLasted(span, counted) {
 		return counted
@@ -39,7 +41,7 @@ func (m *Machine) timeBetween(a, b Moment) Millis {
 }
 
 // crediblePeriod returns 0 for a period that a wrong date has caused below formatDates.
-func (m *Machine) crediblePeriod(period Millis) Millis {
+func (m *Machine) crediblePeriod(period schema.Millis) schema.Millis {
 	if m.format >= formatDates && !mayHaveLasted(period, m.now) {
 		return 0
 	}

@@ -6,6 +6,9 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // pool sums up the seats of a lock that are in slots mode, so that a grant need not visit the holders.
@@ -18,7 +21,7 @@ type pool struct {
 	// These fields describe the holders, without guests.
 	used  uint32
 	taken slotSet
-	loads [contacts]load // by Contact
+	loads [schema.Contacts]load // by Contact
 
 	// These fields serve only pools with a cap.
 	byUser  map[string]uint32 // the result of Machine.SlotsByUser; nil until it is needed
@@ -35,7 +38,7 @@ func (a load) equal(b load) bool { return a.used == b.used && a.counts.equal(b.c
 
 // smallest returns the smallest count that a holder has given, or 0.
 func (p *pool) smallest() uint32 {
-	_, smallest := p.without(contacts)
+	_, smallest := p.without(schema.Contacts)
 	return smallest
 }
 
@@ -43,7 +46,7 @@ func (p *pool) smallest() uint32 {
 func (l *lock) countSlots(s *seat, n int) {
 	share := s.share()
 	count := share.Count
-	if share.Mode != Slots {
+	if share.Mode != schema.Slots {
 		return
 	}
 	if l.pool == nil {
@@ -57,7 +60,7 @@ func (l *lock) countSlots(s *seat, n int) {
 	if h == nil {
 		p.widest = max(p.widest, share.Take)
 	}
-	if h == nil && s.claim.wait.Request.names() > 1 {
+	if h == nil && requestNames(&s.claim.wait.Request) > 1 {
 		p.joint += n
 	}
 	if h == nil || h.Under() != 0 {
@@ -73,7 +76,7 @@ func (l *lock) countSlots(s *seat, n int) {
 
 // countLoad adds a holder to pool.loads if n is 1, and removes it if n is -1. p may be nil if the holder has no slots.
 func (p *pool) countLoad(s *seat, n int) {
-	if h, share := s.claim.hold, s.share(); share.Mode == Slots && h.Under() == 0 {
+	if h, share := s.claim.hold, s.share(); share.Mode == schema.Slots && h.Under() == 0 {
 		p.changed = true
 		v := &p.loads[h.Contact]
 		v.used = uint32(int(v.used) + n*int(share.Take))
@@ -82,7 +85,7 @@ func (p *pool) countLoad(s *seat, n int) {
 }
 
 // without returns pool.used and pool.smallest for the holders whose Contact is below from.
-func (p *pool) without(from Contact) (used, smallest uint32) {
+func (p *pool) without(from schema.Contact) (used, smallest uint32) {
 	for i := range from {
 		if v := &p.loads[i]; v.used > 0 {
 			used, smallest = used+v.used, smaller(smallest, v.counts.smallest())
@@ -124,7 +127,7 @@ func (s *slotSet) has(number uint32) bool {
 }
 
 // appendFree appends the lowest n numbers that are neither in the set nor avoided.
-func (s *slotSet) appendFree(dst []uint32, n int, avoided slotList) []uint32 {
+func (s *slotSet) appendFree(dst []uint32, n int, avoided schema.SlotList) []uint32 {
 	for s.full < len(s.words) && s.words[s.full] == math.MaxUint64 {
 		s.full++
 	}
@@ -151,8 +154,8 @@ func (l *lock) checkPool(format uint64) error {
 	for _, r := range l.rows() {
 		for s := r.head; s != nil; s = s.next {
 			fresh.countSlots(s, 1)
-			if mode, count := s.claim.mode(); mode == Slots && format < FormatPools && count != fresh.pool.agreed {
-				return fmt.Errorf("I1: %s has both %d and %d slots", brief(l.name), fresh.pool.agreed, count)
+			if mode, count := s.claim.mode(); mode == schema.Slots && format < schema.FormatPools && count != fresh.pool.agreed {
+				return fmt.Errorf("I1: %s has both %d and %d slots", wire.Brief(l.name), fresh.pool.agreed, count)
 			}
 		}
 	}
@@ -162,13 +165,13 @@ func (l *lock) checkPool(format uint64) error {
 		numbers += bits.OnesCount64(w)
 	}
 	switch {
-	case format < FormatPools && want.used > want.agreed:
-		return fmt.Errorf("I1: %s has %d holders for %d slots", brief(l.name), want.used, want.agreed)
-	case format >= FormatPools && numbers != int(want.used):
-		return fmt.Errorf("I1: the %d held slots of %s have %d different numbers", want.used, brief(l.name), numbers)
+	case format < schema.FormatPools && want.used > want.agreed:
+		return fmt.Errorf("I1: %s has %d holders for %d slots", wire.Brief(l.name), want.used, want.agreed)
+	case format >= schema.FormatPools && numbers != int(want.used):
+		return fmt.Errorf("I1: the %d held slots of %s have %d different numbers", want.used, wire.Brief(l.name), numbers)
 	case got.seats != want.seats || got.joint != want.joint || got.used != want.used || got.widest < want.widest ||
 		!slices.EqualFunc(got.loads[:], want.loads[:], load.equal) || !slices.Equal(got.taken.words, want.taken.words):
-		return fmt.Errorf("I8: the slots of %s are miscounted", brief(l.name))
+		return fmt.Errorf("I8: the slots of %s are miscounted", wire.Brief(l.name))
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package fsm
 import (
 	"iter"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // The queries of this file explain a wait in a pool. They fill no cache, because several readers may run at once.
@@ -10,13 +12,13 @@ import (
 // HeldByCap returns the pool whose cap keeps a waiter from a lock, or "". That is the lock itself, or
 // else another one that the waiter needs. If the waiter would fit without the room that the cap keeps for its user's first
 // waiter, keptFor is that first waiter.
-func (m *Machine) HeldByCap(w *Wait, name string) (pool string, keptFor *Wait) {
+func (m *Machine) HeldByCap(w *schema.Wait, name string) (pool string, keptFor *schema.Wait) {
 	a := &w.Request
-	if len(m.caps) == 0 || a.parent() != 0 {
+	if len(m.caps) == 0 || a.Parent() != 0 {
 		return "", nil
 	}
 	pools := []string{name}
-	if a.Choice == All {
+	if a.Choice == schema.All {
 		pools = append(pools, a.Locks...)
 	}
 	for _, pool := range pools {
@@ -39,7 +41,7 @@ func (m *Machine) HeldByCap(w *Wait, name string) (pool string, keptFor *Wait) {
 }
 
 // FirstsAtCap returns the waiters for which the cap of a pool keeps room, in queue order. Each user has at most one.
-func (m *Machine) FirstsAtCap(name string) (firsts []*Wait) {
+func (m *Machine) FirstsAtCap(name string) (firsts []*schema.Wait) {
 	l := m.locks.get(name)
 	if l == nil || l.userLines == nil {
 		return nil
@@ -49,7 +51,7 @@ func (m *Machine) FirstsAtCap(name string) (firsts []*Wait) {
 			firsts = append(firsts, s.claim.wait)
 		}
 	}
-	slices.SortFunc(firsts, waitsByRank)
+	slices.SortFunc(firsts, schema.WaitsByRank)
 	return firsts
 }
 
@@ -64,8 +66,8 @@ func (m *Machine) WaitersUnderCap(name, user string) int {
 
 // Front yields the first waiters that stand in the way of later ones. It skips those that are passed over, at a cap or
 // short of stopped slots, however many they are. It ends at the waiter that no request can pass.
-func (m *Machine) Front(name string) iter.Seq[*Wait] {
-	return func(yield func(*Wait) bool) {
+func (m *Machine) Front(name string) iter.Seq[*schema.Wait] {
+	return func(yield func(*schema.Wait) bool) {
 		l := m.locks.get(name)
 		if l == nil {
 			return
@@ -80,7 +82,7 @@ func (m *Machine) Front(name string) iter.Seq[*Wait] {
 }
 
 // DeferredAsFiller reports whether a fair pool defers a waiter because it is a filler, and other jobs wait.
-func (m *Machine) DeferredAsFiller(w *Wait, name string) bool {
+func (m *Machine) DeferredAsFiller(w *schema.Wait, name string) bool {
 	l := m.locks.get(name)
-	return m.format >= formatRounds && w.Deferred && w.Request.isFiller() && l != nil && l.portions != nil && l.portions.waiting > 0
+	return m.format >= formatRounds && w.Deferred && isFiller(&w.Request) && l != nil && l.portions != nil && l.portions.waiting > 0
 }

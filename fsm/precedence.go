@@ -1,15 +1,9 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
 
-// This file decides how long the waiters of a job with checkpoints go first: see Sequels in the package comment.
-
-const (
-	// formatPrecedence is the first format with Run.Checkpoint, and in which a waiter can lose Continues.
-	formatPrecedence = 13
-
-	// maxSetbacks is the number of setbacks in a row that ends a job's precedence.
-	maxSetbacks = 3
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // savedWork sums up the runs of a series.
@@ -21,9 +15,9 @@ type savedWork struct {
 
 // after adds a run. A save on request is no setback, and neither is the loss of a host after a new checkpoint.
 // A crash after a new checkpoint is one, because a job can repeat that for ever.
-func (s savedWork) after(r *Run) savedWork {
+func (s savedWork) after(r *schema.Run) savedWork {
 	switch {
-	case r.succeeded():
+	case r.Succeeded():
 		return savedWork{}
 	case r.Job.Saved(r.Cause, r.Exit):
 		return savedWork{open: true, checkpoint: r.Checkpoint}
@@ -37,48 +31,48 @@ func (s savedWork) after(r *Run) savedWork {
 	case r.Cause.Interrupts() && r.Checkpoint != s.checkpoint:
 		return savedWork{open: true, checkpoint: r.Checkpoint}
 	}
-	return savedWork{open: r.unfinished(), checkpoint: r.Checkpoint, setbacks: s.setbacks + 1}
+	return savedWork{open: r.Unfinished(), checkpoint: r.Checkpoint, setbacks: s.setbacks + 1}
 }
 
 // hasPrecedence reports whether the waiters of a job go first. A running job is judged as if it crashed now,
 // because a failover ends its hold and grants the lock in one step.
-func (m *Machine) hasPrecedence(l *lock, job series) bool {
+func (m *Machine) hasPrecedence(l *lock, job schema.Series) bool {
 	var work savedWork
 	for _, r := range m.Runs(l.name) {
-		if r.series() == job {
+		if r.Series() == job {
 			work = work.after(r)
 		}
 	}
 	if work.setbacks > 0 && onlyFailedSeries(m.Runs(l.name)) {
 		return false
 	}
-	if first := l.holders.head; first != nil && first.claim.hold.series() == job {
+	if first := l.holders.head; first != nil && first.claim.hold.Series() == job {
 		d := first.claim.hold.Details()
-		work = work.after(&Run{Job: d.Job, Cause: CauseProcessGone, Begun: d.CheckpointTurn != 0, Checkpoint: d.Checkpoint})
+		work = work.after(&schema.Run{Job: d.Job, Cause: schema.CauseProcessGone, Begun: d.CheckpointTurn != 0, Checkpoint: d.Checkpoint})
 	}
-	return work.open && work.setbacks < maxSetbacks
+	return work.open && work.setbacks < schema.MaxSetbacks
 }
 
 // onlyFailedSeries reports whether failed jobs with checkpoints fill the list of a lock's runs. If many of them take
-// turns, the list is too short to show maxSetbacks for any one.
-func onlyFailedSeries(runs []*Run) bool {
-	return len(runs) == MaxRuns && !slices.ContainsFunc(runs, func(r *Run) bool {
-		return r.series() == series{} || r.succeeded() || r.Job.Saved(r.Cause, r.Exit)
+// turns, the list is too short to show MaxSetbacks for any one.
+func onlyFailedSeries(runs []*schema.Run) bool {
+	return len(runs) == schema.MaxRuns && !slices.ContainsFunc(runs, func(r *schema.Run) bool {
+		return r.Series() == schema.Series{} || r.Succeeded() || r.Job.Saved(r.Cause, r.Exit)
 	})
 }
 
 // knownSeries returns the jobs with checkpoints among the last runs of a lock and its first holder.
-func (m *Machine) knownSeries(l *lock) (known []series) {
-	add := func(job series) {
-		if job != (series{}) && !slices.Contains(known, job) {
+func (m *Machine) knownSeries(l *lock) (known []schema.Series) {
+	add := func(job schema.Series) {
+		if job != (schema.Series{}) && !slices.Contains(known, job) {
 			known = append(known, job)
 		}
 	}
 	for _, r := range m.Runs(l.name) {
-		add(r.series())
+		add(r.Series())
 	}
 	if l.holders.head != nil {
-		add(l.holders.head.claim.hold.series())
+		add(l.holders.head.claim.hold.Series())
 	}
 	return known
 }
@@ -86,7 +80,7 @@ func (m *Machine) knownSeries(l *lock) (known []series) {
 // demoteIn takes Continues from the waiters of a lock whose job has no precedence under any of their locks.
 // A waiter keeps the mark if the job's runs are forgotten.
 func (m *Machine) demoteIn(l *lock) (moved []*claim) {
-	if m.format < formatPrecedence {
+	if m.format < schema.FormatPrecedence {
 		return nil
 	}
 	for _, job := range m.knownSeries(l) {
@@ -95,7 +89,7 @@ func (m *Machine) demoteIn(l *lock) (moved []*claim) {
 		}
 		for _, c := range l.waitersOf(job) {
 			keepsMark := func(s seat) bool {
-				return c.wait.Request.mayContinue(s.lock.name) && (m.hasPrecedence(s.lock, job) || !slices.Contains(m.knownSeries(s.lock), job))
+				return mayContinue(&c.wait.Request, s.lock.name) && (m.hasPrecedence(s.lock, job) || !slices.Contains(m.knownSeries(s.lock), job))
 			}
 			if c.wait.Continues && !slices.ContainsFunc(c.seats(), keepsMark) {
 				w := *c.wait
@@ -111,7 +105,7 @@ func (m *Machine) demoteIn(l *lock) (moved []*claim) {
 
 // recheckPrecedence makes advanceSequels examine locks whose holders or runs have changed.
 func (m *Machine) recheckPrecedence(names ...string) {
-	if m.format < formatPrecedence {
+	if m.format < schema.FormatPrecedence {
 		return
 	}
 	for _, name := range names {
@@ -123,9 +117,9 @@ func (m *Machine) recheckPrecedence(names ...string) {
 
 // advanceSaved marks the waiters of a job that has just been saved on request, before its locks are granted.
 // That may be its first checkpoint. The caller must call grantWaiters.
-func (m *Machine) advanceSaved(h *Hold, run *Run) {
-	lingered := h.reserved() // such a hold can end in the middle of a grant, when no rank may change
-	if m.format < formatPrecedence || lingered || !run.Job.Saved(run.Cause, run.Exit) {
+func (m *Machine) advanceSaved(h *schema.Hold, run *schema.Run) {
+	lingered := h.IsReserved() // such a hold can end in the middle of a grant, when no rank may change
+	if m.format < schema.FormatPrecedence || lingered || !run.Job.Saved(run.Cause, run.Exit) {
 		return
 	}
 	for _, name := range h.Locks {

@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // treeWidth is the largest number of entries in one node of a rankTree.
 const treeWidth = 32
@@ -14,15 +18,15 @@ type rankTree struct {
 }
 
 type ranked[T any] struct {
-	rank  rank
+	rank  schema.Rank
 	value T
 }
 
 // countBefore returns how many entries of a sorted list have a rank before r.
-func countBefore[T any](list []ranked[T], r rank) int {
+func countBefore[T any](list []ranked[T], r schema.Rank) int {
 	low, high := 0, len(list)
 	for low < high {
-		if mid := (low + high) / 2; list[mid].rank.before(r) {
+		if mid := (low + high) / 2; list[mid].rank.Before(r) {
 			low = mid + 1
 		} else {
 			high = mid
@@ -32,7 +36,7 @@ func countBefore[T any](list []ranked[T], r rank) int {
 }
 
 // kidFor returns the index of the kid in which r belongs.
-func (t *rankTree) kidFor(r rank) int {
+func (t *rankTree) kidFor(r schema.Rank) int {
 	i := countBefore(t.kids[1:], r)
 	if i+1 < len(t.kids) && t.kids[i+1].rank == r {
 		i++
@@ -41,7 +45,7 @@ func (t *rankTree) kidFor(r rank) int {
 }
 
 // count adds s if n is 1, and removes it if n is -1.
-func (t *rankTree) count(r rank, s *seat, n int) {
+func (t *rankTree) count(r schema.Rank, s *seat, n int) {
 	if n < 0 {
 		t.remove(r)
 		for len(t.kids) == 1 {
@@ -58,7 +62,7 @@ func (t *rankTree) count(r rank, s *seat, n int) {
 
 func (t *rankTree) overfull() bool { return len(t.leaves)+len(t.kids) >= treeWidth }
 
-func (t *rankTree) add(r rank, s *seat) {
+func (t *rankTree) add(r schema.Rank, s *seat) {
 	t.n++
 	if t.kids == nil {
 		t.leaves = slices.Insert(t.leaves, countBefore(t.leaves, r), ranked[*seat]{r, s})
@@ -73,7 +77,7 @@ func (t *rankTree) add(r rank, s *seat) {
 
 func (t *rankTree) splitKid(i int) {
 	left, right := t.kids[i].value, new(rankTree)
-	var from rank
+	var from schema.Rank
 	if left.kids == nil {
 		left.leaves, right.leaves = halves(left.leaves)
 		from, right.n = right.leaves[0].rank, len(right.leaves)
@@ -98,7 +102,7 @@ func seatsIn(kids []ranked[*rankTree]) (n int) {
 	return n
 }
 
-func (t *rankTree) remove(r rank) {
+func (t *rankTree) remove(r schema.Rank) {
 	t.n--
 	if t.kids == nil {
 		i := countBefore(t.leaves, r)
@@ -113,7 +117,7 @@ func (t *rankTree) remove(r rank) {
 }
 
 // ahead returns the number of seats with a rank before r.
-func (t *rankTree) ahead(r rank) (n int) {
+func (t *rankTree) ahead(r schema.Rank) (n int) {
 	for t.kids != nil {
 		i := t.kidFor(r)
 		n, t = n+seatsIn(t.kids[:i]), t.kids[i].value
@@ -122,10 +126,12 @@ func (t *rankTree) ahead(r rank) (n int) {
 }
 
 // behind returns the number of seats with a rank after r.
-func (t *rankTree) behind(r rank) int { return t.n - t.ahead(rank{r.since, r.ticket + 1}) }
+func (t *rankTree) behind(r schema.Rank) int {
+	return t.n - t.ahead(schema.Rank{Since: r.Since, Ticket: r.Ticket + 1})
+}
 
 // after returns the first seat with a rank after r, or nil.
-func (t *rankTree) after(r rank) *seat {
+func (t *rankTree) after(r schema.Rank) *seat {
 	if t.kids != nil {
 		for _, kid := range t.kids[t.kidFor(r):] {
 			if s := kid.value.after(r); s != nil {

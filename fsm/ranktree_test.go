@@ -4,6 +4,8 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestRankTreeAgreesWithASortedList(t *testing.T) {
@@ -11,7 +13,7 @@ func TestRankTreeAgreesWithASortedList(t *testing.T) {
 	var tree rankTree
 	var list []ranked[*seat]
 	for step := range 24_000 {
-		r := rank{int64(step/8 - rng.Intn(500)), Ticket(step)}
+		r := schema.Rank{Since: int64(step/8 - rng.Intn(500)), Ticket: schema.Ticket(step)}
 		growing := step/4000%3 == 0
 		if len(list) == 0 || growing == (rng.Intn(5) > 0) {
 			v := ranked[*seat]{r, new(seat)}

@@ -3,6 +3,8 @@ package fsm
 import (
 	"math"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // fencesPerSecond is an upper bound for the number of grants that a cluster makes in a second.
@@ -23,74 +25,54 @@ const fencesPerSecond = 1 << 20
 // The table then settles: it grants nothing for the duration settle. Holds that the lost cluster
 // granted last may be missing from an old table. The delay gives their holders time to learn that
 // they have lost their locks, and to stop.
-func (m *Machine) Recover(unix uint32, settle Millis) {
-	m.format = max(m.format, FormatPauses)
+func (m *Machine) Recover(unix uint32, settle schema.Millis) {
+	m.format = max(m.format, schema.FormatPauses)
 	for _, c := range m.waiters(func(*claim) bool { return true }) {
-		m.endWait(c, EventWithdrawn, CauseNodeGone)
+		m.endWait(c, schema.EventWithdrawn, schema.CauseNodeGone)
 	}
 	for _, n := range m.Nodes() {
-		m.nodeGone(NodeGone{Node: n.Incarnation})
+		m.nodeGone(schema.NodeGone{Node: n.Incarnation})
 	}
 	m.grantWaiters() // grants nothing here, but empties m.dirty
 	m.events = nil
 	m.forgetPressed()
 	m.floor = m.liftCounters(uint64(unix) * fencesPerSecond)
-	m.orders.last = max(m.orders.last, OrderID(unix))
-	m.settled, _ = expiry(m.now, settle)
+	m.orders.last = max(m.orders.last, schema.OrderID(unix))
+	m.settled, _ = schema.Expiry(m.now, settle)
 }
 
 // liftCounters makes new fences, tickets and incarnations larger than a number, which it returns. That
 // number is at least least.
 func (m *Machine) liftCounters(least uint64) uint64 {
 	floor := max(least, uint64(m.fence), uint64(m.ticket), uint64(m.incarnation))
-	m.fence, m.ticket, m.incarnation = Fence(floor), Ticket(floor), Incarnation(floor)
+	m.fence, m.ticket, m.incarnation = schema.Fence(floor), schema.Ticket(floor), schema.Incarnation(floor)
 	return floor
 }
 
-// Settle says that a node or a holder of a former cluster has called. If this cluster is new, it has taken
-// that cluster's place without its data, and jobs may run under locks that it does not know. The table then
-// does what [Machine.Recover] does for such jobs: it grants nothing for a minute, and lifts its fences above
-// those of the former cluster. That happens at most once: see [Machine.MaySettle]. Settle needs format 8.
-type Settle struct {
-	Fence Fence // of the holder, or 0 for a node; a fence that this table has given out shows nothing
-}
-
-func (Settle) kind() byte { return kindSettle }
-
-const (
-	formatSettle = 8
-
-	settleTime = Millis(60_000)
-	newFor     = Millis(5 * 60_000) // nodes and holders call again within seconds
-
-	// liftedFence is far above the fences of a new cluster, and far below those after a Recover.
-	liftedFence = Fence(1 << 40)
-)
-
-// MaySettle reports whether a [Settle] can have an effect. The table must never have settled, and must be
+// MaySettle reports whether a [schema.Settle] can have an effect. The table must never have settled, and must be
 // new: younger than five minutes, or without a grant so far.
 func (m *Machine) MaySettle() bool {
-	neverSettled := m.floor == 0 && m.fence < liftedFence
-	isNew := m.now <= newFor || m.fence == 0
-	return m.format >= formatSettle && neverSettled && isNew
+	neverSettled := m.floor == 0 && m.fence < schema.LiftedFence
+	isNew := m.now <= schema.NewFor || m.fence == 0
+	return m.format >= schema.FormatSettle && neverSettled && isNew
 }
 
-func (m *Machine) settle(c Settle) Result {
+func (m *Machine) settle(c schema.Settle) schema.Result {
 	if !m.MaySettle() || c.Fence != 0 && c.Fence <= m.fence {
-		return Result{}
+		return schema.Result{}
 	}
-	floor := m.liftCounters(max(uint64(min(m.unix/1000, math.MaxUint32))*fencesPerSecond, uint64(liftedFence)))
+	floor := m.liftCounters(max(uint64(min(m.unix/1000, math.MaxUint32))*fencesPerSecond, uint64(schema.LiftedFence)))
 	hasTicket := func(c *claim) bool { return c.hold.Details().Pass.Reserves() }
 	if !slices.ContainsFunc(m.holds.claims, hasTicket) { // tickets below the floor admit no guests
 		m.floor = floor
 	}
-	m.settled, _ = expiry(m.now, settleTime)
-	return Result{}
+	m.settled, _ = schema.Expiry(m.now, schema.SettleTime)
+	return schema.Result{}
 }
 
 // Settled returns the time from which a recovered table grants locks again. It is 0 if the table
 // grants them now.
-func (m *Machine) Settled() Millis { return m.settled }
+func (m *Machine) Settled() schema.Millis { return m.settled }
 
 // expireSettling lets a recovered table grant locks again, if its time has come.
 func (m *Machine) expireSettling() {

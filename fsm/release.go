@@ -1,12 +1,16 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
 
-func (m *Machine) release(c Release) Result {
+	"github.com/lockerd/lockerd/fsm/schema"
+)
+
+func (m *Machine) release(c schema.Release) schema.Result {
 	if c.Fence != 0 {
 		return m.releaseFence(c)
 	}
-	if c.ID != (RequestID{}) {
+	if c.ID != (schema.RequestID{}) {
 		m.turns.note(turn{who: claimant{c.Owner, c.ID}, released: true, at: m.now})
 		m.takeBackLost(c.Owner, c.ID)
 	}
@@ -16,7 +20,7 @@ func (m *Machine) release(c Release) Result {
 		l := m.locks.get(name)
 		switch {
 		case l == nil:
-		case c.ID != RequestID{}:
+		case c.ID != schema.RequestID{}:
 			if s := l.find(claimant{c.Owner, c.ID}); s != nil {
 				mine = append(mine, s.claim)
 			}
@@ -24,7 +28,7 @@ func (m *Machine) release(c Release) Result {
 			mine = l.owned(mine, c.Owner)
 		}
 	}
-	mine = slices.DeleteFunc(mine, func(cl *claim) bool { return cl.hold != nil && (cl.hold.Suspended != nil || cl.hold.reserved()) })
+	mine = slices.DeleteFunc(mine, func(cl *claim) bool { return cl.hold != nil && (cl.hold.Suspended != nil || cl.hold.IsReserved()) })
 	// Sort the claims: Compact needs that, and all replicas must make the same events in the same
 	// order. End them all before grantWaiters runs, so that the owner's own waiters cannot get the
 	// locks that it releases.
@@ -32,72 +36,72 @@ func (m *Machine) release(c Release) Result {
 	mine = slices.Compact(mine)
 	var ended names
 	for _, cl := range mine {
-		m.end(cl, CauseOwner, c.Exit)
+		m.end(cl, schema.CauseOwner, c.Exit)
 		ended.add(cl.locks()...)
 	}
 	m.grantWaiters()
-	return Result{Locks: ended.list, Owner: m.blocker(c.Locks)}
+	return schema.Result{Locks: ended.list, Owner: m.blocker(c.Locks)}
 }
 
-func (m *Machine) releaseFence(c Release) Result {
+func (m *Machine) releaseFence(c schema.Release) schema.Result {
 	cl := m.holds.byKey.get(uint64(c.Fence))
 	if cl == nil {
 		m.recordLate(c, m.judgeLate(c))
 		m.grantWaiters()
-		return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
+		return schema.Result{Code: schema.NotHeld, Owner: m.blocker(c.Locks)}
 	}
 	h := cl.hold
 	otherOwner := c.Owner != "" && c.Owner != h.Owner
-	otherRequest := c.ID != (RequestID{}) && c.ID != h.ID
+	otherRequest := c.ID != (schema.RequestID{}) && c.ID != h.ID
 	if otherOwner || otherRequest {
 		return refused("the hold with this fence belongs to another owner")
 	}
 	if h.Lingers() {
 		return m.releaseLingering(cl, c.Exit)
 	}
-	if h.reserved() {
-		return refused(h.reservedText())
+	if h.IsReserved() {
+		return refused(reservedText(h))
 	}
 	if h.Suspended != nil && c.Owner != "" {
-		return Result{Code: NotHeld, Owner: m.blocker(h.Locks), Reason: h.suspendedText()}
+		return schema.Result{Code: schema.NotHeld, Owner: m.blocker(h.Locks), Reason: suspendedText(h)}
 	}
-	m.endRun(cl, CauseOwner, "", c.Exit)
+	m.endRun(cl, schema.CauseOwner, "", c.Exit)
 	m.grantWaiters()
-	return Result{Locks: h.Locks, Owner: m.blocker(h.Locks)}
+	return schema.Result{Locks: h.Locks, Owner: m.blocker(h.Locks)}
 }
 
-func (m *Machine) withdraw(c Withdraw) Result {
+func (m *Machine) withdraw(c schema.Withdraw) schema.Result {
 	if cl := m.asks.get(c.Ask); cl != nil {
 		if cl.hold != nil && cl.hold.Attached {
 			// The withdrawn request is a Renew with Attach. The hold existed before that
 			// request, so the owner keeps it.
-			return Result{}
+			return schema.Result{}
 		}
-		m.end(cl, CauseUndelivered, ExitNotRun)
+		m.end(cl, schema.CauseUndelivered, schema.ExitNotRun)
 		m.grantWaiters()
-		return Result{}
+		return schema.Result{}
 	}
 	// The Withdraw may have overtaken its Acquire. Store an empty Result as the answer to
 	// that Acquire now. When the Acquire arrives, it counts as a repeat, and takes no lock.
 	s := m.session(c.Ask.Node)
 	if s == nil || c.Ask.Seq < s.floor || s.answer(c.Ask.Seq) != nil {
-		return Result{}
+		return schema.Result{}
 	}
-	if len(s.answers) >= maxAnswers-1 { // leave room for the answer to the Withdraw itself
+	if len(s.answers) >= schema.MaxAnswers-1 { // leave room for the answer to the Withdraw itself
 		return refused("too many unconfirmed requests from one node")
 	}
-	s.remember(c.Ask.Seq, Result{})
-	return Result{}
+	s.remember(c.Ask.Seq, schema.Result{})
+	return schema.Result{}
 }
 
-func (m *Machine) breakLocks(c Break) Result {
+func (m *Machine) breakLocks(c schema.Break) schema.Result {
 	var broken []*claim
 	if c.Fence != 0 {
 		cl := m.holds.byKey.get(uint64(c.Fence))
 		if cl == nil || len(c.Locks) > 0 && !slices.ContainsFunc(c.Locks, func(name string) bool {
 			return slices.Contains(cl.hold.Locks, name)
 		}) {
-			return Result{Code: NotHeld, Owner: m.blocker(c.Locks)}
+			return schema.Result{Code: schema.NotHeld, Owner: m.blocker(c.Locks)}
 		}
 		broken = m.withLastingGuests(cl)
 	} else {
@@ -112,20 +116,20 @@ func (m *Machine) breakLocks(c Break) Result {
 	for _, cl := range broken {
 		left := m.timeToEndSavedJob(cl.hold)
 		if left > 0 && !c.Now {
-			return refused(cl.hold.stillEndingText(left))
+			return refused(stillEndingText(cl.hold, left))
 		}
 		if c.Wary && cl.hold.Notice == 0 && m.seesAlive(cl.hold) {
-			return refused(cl.hold.untoldText())
+			return refused(untoldText(cl.hold))
 		}
 	}
-	var r Result
+	var r schema.Result
 	var ended, owners names
 	for _, cl := range broken {
 		if m.holds.byKey.get(uint64(cl.hold.Fence)) != cl {
 			continue // a hold of several locks, which this loop has already ended
 		}
 		if c.Now || cl.hold.Notice == 0 || cl.hold.Stranded() {
-			m.endHold(cl, CauseBroken, c.By)
+			m.endHold(cl, schema.CauseBroken, c.By)
 		} else {
 			m.noticeBreak(cl, c.By, c.Wary)
 			r.Fence = max(r.Fence, cl.hold.Fence)
@@ -143,19 +147,19 @@ func (m *Machine) breakLocks(c Break) Result {
 	return r
 }
 
-func (m *Machine) processGone(c ProcessGone) Result {
+func (m *Machine) processGone(c schema.ProcessGone) schema.Result {
 	// End all waiters and holds of the process before grantWaiters runs. Otherwise a waiter of the
 	// dead process could get a lock that the process has just lost.
 	for _, t := range c.Tickets {
 		if cl := m.waits.byKey.get(uint64(t)); cl != nil && cl.endsWith(c.Process) {
-			m.loseWaiter(cl, CauseProcessGone)
+			m.loseWaiter(cl, schema.CauseProcessGone)
 		}
 	}
 	for _, f := range c.Fences {
 		switch cl := m.holds.byKey.get(uint64(f)); {
 		case cl == nil || !cl.endsWith(c.Process):
 		case cl.hold.Resumed != nil && cl.hold.Ending == nil:
-			m.suspendHold(cl, cl.hold.Resumed, CauseProcessGone)
+			m.suspendHold(cl, cl.hold.Resumed, schema.CauseProcessGone)
 		case c.Unwatched && cl.hold.Notice != 0:
 			m.orphan(cl)
 		default:
@@ -163,7 +167,7 @@ func (m *Machine) processGone(c ProcessGone) Result {
 		}
 	}
 	m.grantWaiters()
-	return Result{}
+	return schema.Result{}
 }
 
 // names collects distinct strings for a Result, within the bounds of reader.texts. The events
@@ -176,7 +180,7 @@ type names struct {
 
 func (n *names) add(list ...string) {
 	for _, s := range list {
-		if n.has(s) || len(s) > maxResultName || len(n.list) >= maxResultNames || n.size+len(s) > maxResultBytes {
+		if n.has(s) || len(s) > schema.MaxResultName || len(n.list) >= schema.MaxResultNames || n.size+len(s) > schema.MaxResultBytes {
 			continue
 		}
 		n.size += len(s)

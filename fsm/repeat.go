@@ -1,6 +1,10 @@
 package fsm
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // formatOwnRepeats is the first format in which only its own process can repeat a numbered request.
 const formatOwnRepeats = 9
@@ -8,8 +12,8 @@ const formatOwnRepeats = 9
 // foreignRepeat returns why a request is refused although it looks like a retry, or "". A client numbers its
 // attempts under an id that it has chosen for itself. If another process has the same id, it has copied the
 // client's memory, as by a fork. Both would otherwise get the same hold.
-func (m *Machine) foreignRepeat(a *Acquire) string {
-	if m.format < formatOwnRepeats || a.Turn == 0 || a.ID == (RequestID{}) {
+func (m *Machine) foreignRepeat(a *schema.Acquire) string {
+	if m.format < formatOwnRepeats || a.Turn == 0 || a.ID == (schema.RequestID{}) {
 		return ""
 	}
 	for _, name := range a.Locks {
@@ -30,7 +34,7 @@ func (m *Machine) foreignRepeat(a *Acquire) string {
 
 // areDifferent reports whether two requests certainly come from different processes. Only a client that knows
 // its start time names its boot itself. For other clients, the node may add one.
-func areDifferent(p, q Process) bool {
+func areDifferent(p, q schema.Process) bool {
 	if p.PID == 0 || q.PID == 0 {
 		return false
 	}

@@ -1,12 +1,11 @@
 package fsm
 
-// TestOldLogsReplayAsInTheirRelease copies this file into the package of each release. So it can use only
-// names that all releases have.
-
 import (
 	"encoding/hex"
 	"fmt"
 	"strings"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // replayer applies a log in text form.
@@ -27,22 +26,22 @@ func (r *replayer) step(line string) (string, error) {
 		}
 		return fmt.Sprintf("%x,,", r.table.Digest()), nil
 	}
-	e, err := DecodeEntry(b)
+	e, err := schema.DecodeEntry(b)
 	if err != nil {
 		return "", err
 	}
 	for i, p := range e.Proposals {
-		if Validate(p.Command) != nil { // a leader keeps these out of the log, so their refusals may change
-			e.Proposals[i].Command = Tick{}
+		if schema.Validate(p.Command) != nil { // a leader keeps these out of the log, so their refusals may change
+			e.Proposals[i].Command = schema.Tick{}
 		}
 	}
 	out := r.table.Apply(e)
 	var results, events []byte
 	for _, v := range out.Results {
-		results = AppendResult(results, v)
+		results = schema.AppendResult(results, v)
 	}
 	for _, v := range out.Events {
-		events = AppendEvent(events, v)
+		events = schema.AppendEvent(events, v)
 	}
 	return fmt.Sprintf("%x,%x,%x", r.table.Digest(), results, events), nil
 }

@@ -3,6 +3,9 @@ package fsm
 import (
 	"math"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Lower bounds for the size of an encoded result, mute and earlier failure, in bytes.
@@ -13,59 +16,55 @@ const (
 	leastOpenFailure = 16
 )
 
-func (r *JobRun) fields(f *fields) {
-	numberField(f, &r.Fence)
-	f.text(&r.Owner, MaxOwner, "owner")
-	f.text(&r.Host, MaxHost, "host name")
-	f.text(&r.By, MaxOwner, "user name")
-	numberField(f, &r.Ended)
-	numberField(f, &r.Waited)
-	numberField(f, &r.Took)
-	boundedField(f, &r.Cause, lastCause, "cause")
-	f.exit(&r.Exit)
-	r.Job.fields(f)
-	f.flag(&r.Pooled)
+func (r *JobRun) fields(f *wire.Fields) {
+	wire.NumberField(f, &r.Fence)
+	f.Text(&r.Owner, schema.MaxOwner, "owner")
+	f.Text(&r.Host, schema.MaxHost, "host name")
+	f.Text(&r.By, schema.MaxOwner, "user name")
+	wire.NumberField(f, &r.Ended)
+	wire.NumberField(f, &r.Waited)
+	wire.NumberField(f, &r.Took)
+	wire.BoundedField(f, &r.Cause, schema.LastCause, "cause")
+	schema.ExitField(f, &r.Exit)
+	r.Job.Fields(f)
+	f.Flag(&r.Pooled)
 }
 
-func (r *JobRun) callFields(f *fields) {
-	r.Call.fields(f)
-	f.text(&r.Program, MaxProgram, "command")
-	f.text(&r.Reason, MaxHoldReason, "reason")
-	numberField(f, &r.called)
-	numberField(f, &r.request)
+func (r *JobRun) callFields(f *wire.Fields) {
+	r.Call.Fields(f)
+	f.Text(&r.Program, schema.MaxProgram, "command")
+	f.Text(&r.Reason, schema.MaxHoldReason, "reason")
+	wire.NumberField(f, &r.called)
+	wire.NumberField(f, &r.request)
 }
 
-func (r *JobRun) sameJobFields(f *fields) {
-	f.flag(&r.implied)
-	numberField(f, &r.steadyCall)
-	numberField(f, &r.steadyEnd)
+func (r *JobRun) sameJobFields(f *wire.Fields) {
+	f.Flag(&r.implied)
+	wire.NumberField(f, &r.steadyCall)
+	wire.NumberField(f, &r.steadyEnd)
 }
 
-func (j *JobResult) fields(f *fields) {
-	f.string(&j.Lock, MaxName, "lock name")
-	f.text(&j.User, MaxOwner, "user name")
-	f.text(&j.Program, MaxProgram, "command")
-	numberField(f, &j.Digest)
+func (j *JobResult) fields(f *wire.Fields) {
+	f.String(&j.Lock, schema.MaxName, "lock name")
+	f.Text(&j.User, schema.MaxOwner, "user name")
+	f.Text(&j.Program, schema.MaxProgram, "command")
+	wire.NumberField(f, &j.Digest)
 	for _, run := range [...]**JobRun{&j.Last, &j.Success, &j.Failure} {
-		f.optionalRun(run)
+		optionalRunField(f, run)
 	}
-	numberField(f, &j.Failures)
-	numberField(f, &j.Since)
-	numberField(f, &j.served)
-	f.flag(&j.Repeated)
-	f.flag(&j.Expected)
-	f.flag(&j.Retired)
-	f.flag(&j.once)
+	wire.NumberField(f, &j.Failures)
+	wire.NumberField(f, &j.Since)
+	wire.NumberField(f, &j.served)
+	f.Flag(&j.Repeated)
+	f.Flag(&j.Expected)
+	f.Flag(&j.Retired)
+	f.Flag(&j.once)
 }
 
-func (f *fields) exit(v *Exit) {
-	field(f, v, func(b []byte, e Exit) []byte { return appendUvarints(b, uint64(e)) }, (*reader).exit)
-}
-
-func (f *fields) optionalRun(run **JobRun) {
+func optionalRunField(f *wire.Fields, run **JobRun) {
 	present := *run != nil
-	f.flag(&present)
-	if present && f.reads {
+	f.Flag(&present)
+	if present && f.Reads {
 		*run = new(JobRun)
 	}
 	if present {
@@ -74,12 +73,12 @@ func (f *fields) optionalRun(run **JobRun) {
 }
 
 // callFields is fields from FormatCalls on.
-func (j *JobResult) callFields(f *fields) {
+func (j *JobResult) callFields(f *wire.Fields) {
 	j.fields(f)
-	f.text(&j.Name, MaxName, "job name")
-	numberField(f, &j.Call)
-	numberField(f, &j.Request)
-	f.optionalRun(&j.previous)
+	f.Text(&j.Name, schema.MaxName, "job name")
+	wire.NumberField(f, &j.Call)
+	wire.NumberField(f, &j.Request)
+	optionalRunField(f, &j.previous)
 	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
 			r.callFields(f)
@@ -87,8 +86,8 @@ func (j *JobResult) callFields(f *fields) {
 	}
 }
 
-// sameJobFields is fields from formatSameJob on.
-func (j *JobResult) sameJobFields(f *fields) {
+// sameJobFields is fields from FormatSameJob on.
+func (j *JobResult) sameJobFields(f *wire.Fields) {
 	j.callFields(f)
 	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
@@ -98,46 +97,46 @@ func (j *JobResult) sameJobFields(f *fields) {
 }
 
 // deathFields is fields from FormatDeaths on.
-func (j *JobResult) deathFields(f *fields) {
+func (j *JobResult) deathFields(f *wire.Fields) {
 	j.sameJobFields(f)
 	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
-			f.flag(&r.strict)
+			f.Flag(&r.strict)
 		}
 	}
 }
 
-// ledgerFields is fields from formatLedger on.
-func (j *JobResult) ledgerFields(f *fields) {
+// ledgerFields is fields from FormatLedger on.
+func (j *JobResult) ledgerFields(f *wire.Fields) {
 	j.deathFields(f)
 	for _, r := range [...]*JobRun{j.Last, j.Failure} {
 		if r != nil {
-			f.flag(&r.spare)
+			f.Flag(&r.spare)
 		}
 	}
 	l := j.entries()
-	listField(f, &l.open, maxOpenFailures, leastOpenFailure, "open failures", func(v *openFailure) { v.fields(f) })
-	listField(f, &l.closed, maxClosedRequests, 1, "closed failures", func(v *uint64) { numberField(f, v) })
-	if f.reads {
+	wire.ListField(f, &l.open, maxOpenFailures, leastOpenFailure, "open failures", func(v *openFailure) { v.fields(f) })
+	wire.ListField(f, &l.closed, maxClosedRequests, 1, "closed failures", func(v *uint64) { wire.NumberField(f, v) })
+	if f.Reads {
 		j.setEntries(l)
 	}
 }
 
-func (v *openFailure) fields(f *fields) {
-	if f.reads {
+func (v *openFailure) fields(f *wire.Fields) {
+	if f.Reads {
 		v.last = new(JobRun)
 	}
 	v.last.fields(f)
 	v.last.callFields(f)
 	v.last.sameJobFields(f)
-	f.flag(&v.last.strict)
-	f.flag(&v.last.spare)
-	numberField(f, &v.count)
-	numberField(f, &v.since)
-	numberField(f, &v.fence)
-	numberField(f, &v.called)
-	f.flag(&v.needsSuccess)
-	f.flag(&v.spare)
+	f.Flag(&v.last.strict)
+	f.Flag(&v.last.spare)
+	wire.NumberField(f, &v.count)
+	wire.NumberField(f, &v.since)
+	wire.NumberField(f, &v.fence)
+	wire.NumberField(f, &v.called)
+	f.Flag(&v.needsSuccess)
+	f.Flag(&v.spare)
 }
 
 // agreesWithLedger reports whether the ledger has all of the open failures, or none.
@@ -153,87 +152,87 @@ func (j *JobResult) agreesWithLedger() bool {
 }
 
 // callListFields is listFields from FormatCalls on.
-func (rs *results) callListFields(f *fields) {
+func (rs *results) callListFields(f *wire.Fields) {
 	rs.listFields(f)
 	for i := range rs.mutes {
-		f.text(&rs.mutes[i].Job, MaxName, "job name")
+		f.Text(&rs.mutes[i].Job, schema.MaxName, "job name")
 	}
 }
 
-// sameJobListFields is listFields from formatSameJob on.
-func (rs *results) sameJobListFields(f *fields) {
+// sameJobListFields is listFields from FormatSameJob on.
+func (rs *results) sameJobListFields(f *wire.Fields) {
 	rs.callListFields(f)
 	for i := range rs.forgotten {
-		numberField(f, &rs.forgotten[i].Unnamed)
+		wire.NumberField(f, &rs.forgotten[i].Unnamed)
 	}
 }
 
 // resultFields returns the two lists of fields that a format has.
-func resultFields(format uint64) (lists func(*results, *fields), result func(*JobResult, *fields)) {
-	if format < FormatCalls {
+func resultFields(format uint64) (lists func(*results, *wire.Fields), result func(*JobResult, *wire.Fields)) {
+	if format < schema.FormatCalls {
 		return (*results).listFields, (*JobResult).fields
 	}
-	if format < formatSameJob {
+	if format < schema.FormatSameJob {
 		return (*results).callListFields, (*JobResult).callFields
 	}
-	if format < FormatDeaths {
+	if format < schema.FormatDeaths {
 		return (*results).sameJobListFields, (*JobResult).sameJobFields
 	}
-	if format < formatLedger {
+	if format < schema.FormatLedger {
 		return (*results).sameJobListFields, (*JobResult).deathFields
 	}
-	if format < formatProven {
+	if format < schema.FormatProven {
 		return (*results).sameJobListFields, (*JobResult).ledgerFields
 	}
 	return (*results).sameJobListFields, (*JobResult).provenFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.
-func (rs *results) listFields(f *fields) {
-	numberField(f, &rs.handover)
-	listField(f, &rs.forgotten, maxForgotten+1, 3, "forgotten failures", func(v *Forgotten) {
-		f.text(&v.User, MaxOwner, "user name")
-		f.string(&v.Prefix, MaxName, "prefix")
-		numberField(f, &v.Failures)
+func (rs *results) listFields(f *wire.Fields) {
+	wire.NumberField(f, &rs.handover)
+	wire.ListField(f, &rs.forgotten, maxForgotten+1, 3, "forgotten failures", func(v *Forgotten) {
+		f.Text(&v.User, schema.MaxOwner, "user name")
+		f.String(&v.Prefix, schema.MaxName, "prefix")
+		wire.NumberField(f, &v.Failures)
 	})
-	listField(f, &rs.mutes, maxMutes, leastMute, "silenced jobs", func(v *Mute) {
-		v.Selection.fields(f)
-		f.text(&v.By, MaxOwner, "user name")
-		numberField(f, &v.Until)
+	wire.ListField(f, &rs.mutes, schema.MaxMutes, leastMute, "silenced jobs", func(v *Mute) {
+		v.Selection.Fields(f)
+		f.Text(&v.By, schema.MaxOwner, "user name")
+		wire.NumberField(f, &v.Until)
 	})
 }
 
-func (s *Snapshot) writeResults(w *chunkWriter) {
-	if s.format < FormatResults {
+func (s *Snapshot) writeResults(w *wire.ChunkWriter) {
+	if s.format < schema.FormatResults {
 		return
 	}
 	lists, result := resultFields(s.format)
-	w.b = appendFields(w.b, results{handover: s.handover, forgotten: s.forgotten, mutes: s.mutes}, lists)
+	w.Buffer = wire.AppendFields(w.Buffer, results{handover: s.handover, forgotten: s.forgotten, mutes: s.mutes}, lists)
 	sorted := slices.SortedFunc(slices.Values(s.results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
-	writeList(w, sorted, func(b []byte, j *JobResult) []byte { return appendFields(b, *j, result) })
+	wire.WriteList(w, sorted, func(b []byte, j *JobResult) []byte { return wire.AppendFields(b, *j, result) })
 }
 
-func (r *reader) results(m *Machine) {
-	if m.format < FormatResults {
+func readResults(r *wire.Reader, m *Machine) {
+	if m.format < schema.FormatResults {
 		return
 	}
 	lists, result := resultFields(m.format)
-	m.results = readFields(r, lists)
-	var last JobID
-	for range r.count(math.MaxInt32, leastResult, "results of jobs") {
-		j := readFields(r, result)
+	m.results = wire.ReadFields(r, lists)
+	var last schema.JobID
+	for range r.Count(math.MaxInt32, leastResult, "results of jobs") {
+		j := wire.ReadFields(r, result)
 		isOpen := j.Failure != nil
-		worthKeeping := isOpen || j.isSummary()
+		worthKeeping := isOpen || j.IsSummary()
 		consistent := j.Last != nil && isOpen == (j.Failures > 0) && worthKeeping && j.agreesWithLedger()
-		if !consistent || checkName(j.Lock) != nil || j.Compare(last) <= 0 {
-			r.object("the result of a job of %s is invalid, or out of order", brief(j.Lock))
+		if !consistent || schema.CheckName(j.Lock) != nil || j.Compare(last) <= 0 {
+			r.Object("the result of a job of %s is invalid, or out of order", wire.Brief(j.Lock))
 			continue
 		}
 		last = j.JobID
-		if r.keeps() {
+		if r.Keeps() {
 			m.results.put(j)
 		} else {
-			r.readback().dropped.addResult(&j)
+			readbackOf(r).dropped.addResult(&j)
 		}
 	}
 }

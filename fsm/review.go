@@ -4,39 +4,31 @@ import (
 	"cmp"
 	"math"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // reviewPiece is the number of holds that a review reads at a time. Grants wait meanwhile.
 const reviewPiece = 256
 
-// Finding is a hold with its standing.
-type Finding struct {
-	Hold     *Hold
-	Standing Standing
-	Wanted   bool // a request waits for one of its locks
-}
-
-// NeedsPerson is [Standing.NeedsPerson].
-func (f Finding) NeedsPerson() bool { return f.Standing.NeedsPerson(f.Wanted) }
-
 // Finding judges one hold of the table.
-func (m *Machine) Finding(h *Hold, now Millis) Finding {
-	return Finding{h, h.Standing(m.records, now), m.hasWaiters(h)}
+func (m *Machine) Finding(h *schema.Hold, now schema.Millis) schema.Finding {
+	return schema.Finding{Hold: h, Standing: h.Standing(m.records, now), Wanted: m.hasWaiters(h)}
 }
 
-func (m *Machine) hasWaiters(h *Hold) bool {
+func (m *Machine) hasWaiters(h *schema.Hold) bool {
 	return slices.ContainsFunc(h.Locks, func(name string) bool { return m.QueueLen(name) > 0 })
 }
 
-// ReviewTroubles returns the holds that are not [Standing.Well], sorted by fence. It reads all holds, because an index
+// ReviewTroubles returns the holds that are not [schema.Standing.Well], sorted by fence. It reads all holds, because an index
 // would be a list of bad states. It calls view once for each short piece of them, and the table may change in between.
 // It misses no hold that lasts through the review.
 //
 // It leaves out the limited and the unproven holds. These never need a person, and a table may
-// consist of them. It counts the unproven holds that have no [Hosts.Doubt]. If holds end meanwhile, that count is approximate.
-func ReviewTroubles(view func(func(*Machine)), now Millis) (found []Finding, unproven int) {
-	found = review(view, now, func(h *Hold, s Standing, hosts Hosts) bool {
-		if s == StandingUnproven && hosts.Doubt(h) == nil {
+// consist of them. It counts the unproven holds that have no [schema.Hosts.Doubt]. If holds end meanwhile, that count is approximate.
+func ReviewTroubles(view func(func(*Machine)), now schema.Millis) (found []schema.Finding, unproven int) {
+	found = review(view, now, func(h *schema.Hold, s schema.Standing, hosts schema.Hosts) bool {
+		if s == schema.StandingUnproven && hosts.Doubt(h) == nil {
 			unproven++
 		}
 		return s.NeedsPerson(true)
@@ -63,24 +55,25 @@ func inPieces(view func(func(*Machine)), rows func(*Machine) int, read func(m *M
 }
 
 func (m *Machine) holdRows() int { return len(m.holds.claims) }
+
 func (m *Machine) waitRows() int { return len(m.waits.claims) }
 
 // review returns the holds that are not well, and that lists accepts.
-func review(view func(func(*Machine)), now Millis, lists func(*Hold, Standing, Hosts) bool) (found []Finding) {
-	var hosts Hosts
+func review(view func(func(*Machine)), now schema.Millis, lists func(*schema.Hold, schema.Standing, schema.Hosts) bool) (found []schema.Finding) {
+	var hosts schema.Hosts
 	view(func(m *Machine) { hosts = m.records })
 	// Most hosts are watched, and a search among the others is faster.
-	hosts = slices.DeleteFunc(slices.Clone(hosts), func(r *Host) bool { return r.State.watches() })
-	piece := make([]Finding, 0, reviewPiece)
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(r *schema.Host) bool { return r.State.Watches() })
+	piece := make([]schema.Finding, 0, reviewPiece)
 	inPieces(view, (*Machine).holdRows, func(m *Machine, row int32) {
 		h := m.holds.at(row)
 		s := h.Standing(hosts, max(now, m.now))
 		isListed := !s.Well() && lists(h, s, hosts)
 		if isListed {
 			m.holds.lend(row)
-			piece = append(piece, Finding{h, s, m.hasWaiters(h)})
+			piece = append(piece, schema.Finding{Hold: h, Standing: s, Wanted: m.hasWaiters(h)})
 		}
 	}, func() { found, piece = append(found, piece...), piece[:0] })
-	slices.SortFunc(found, func(a, b Finding) int { return cmp.Compare(a.Hold.Fence, b.Hold.Fence) })
-	return slices.CompactFunc(found, func(a, b Finding) bool { return a.Hold.Fence == b.Hold.Fence })
+	slices.SortFunc(found, func(a, b schema.Finding) int { return cmp.Compare(a.Hold.Fence, b.Hold.Fence) })
+	return slices.CompactFunc(found, func(a, b schema.Finding) bool { return a.Hold.Fence == b.Hold.Fence })
 }

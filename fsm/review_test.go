@@ -1,11 +1,15 @@
 package fsm
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 func TestReviewTroublesNeedsNoMemoryForHoldsWithoutAWatcher(t *testing.T) {
 	allocations := func(n int) float64 {
 		m := tableToReview(n, func(int) bool { return true })
-		apply(m, Acquire{Owner: "bob", Locks: []string{"limited"}, Limit: 600_000})
+		apply(m, schema.Acquire{Owner: "bob", Locks: []string{"limited"}, Limit: 600_000})
 		return testing.AllocsPerRun(5, func() {
 			found, unproven := ReviewTroubles(func(f func(*Machine)) { f(m) }, 0)
 			if len(found) != 0 || unproven != n {

@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // A waiter has an extra turn if it is in line although its user has no room in a portion. Such a turn must cause no
 // deadlock. So a round gives none that closes a cycle, and a cycle that closes later takes back the turns that block it.
@@ -19,7 +23,7 @@ func (m *Machine) giveExtraTurn(l *lock, c *claim) {
 
 // untangle takes back the extra turns that block a waiter, if cycle is not the zero Cycle. It returns the cycle that is
 // left, and the argument with which restoreRanks undoes the change. The caller must call grantWaiters.
-func (m *Machine) untangle(c *claim, cycle Cycle) (left Cycle, former []*Wait) {
+func (m *Machine) untangle(c *claim, cycle schema.Cycle) (left schema.Cycle, former []*schema.Wait) {
 	if cycle.Text == "" || m.format < formatRounds || len(m.pools) == 0 {
 		return cycle, nil
 	}
@@ -43,10 +47,10 @@ func (m *Machine) untangle(c *claim, cycle Cycle) (left Cycle, former []*Wait) {
 }
 
 // untangleAll is untangle for the result of a survey. It returns the cycles that are left.
-func (m *Machine) untangleAll(cycles []*Cycle) []*Cycle {
+func (m *Machine) untangleAll(cycles []*schema.Cycle) []*schema.Cycle {
 	moved := 0
 	for _, cycle := range cycles[:min(len(cycles), maxUntangled)] {
-		_, former := m.untangle(m.waits.byKey.get(uint64(cycle.waiter())), *cycle)
+		_, former := m.untangle(m.waits.byKey.get(uint64(waiterOf(cycle))), *cycle)
 		moved += len(former)
 	}
 	if moved == 0 {
@@ -80,7 +84,7 @@ func (m *Machine) stuckAhead(c *claim) (waiters []*claim) {
 }
 
 // restoreRanks gives waiters their former ranks again. The caller must call grantWaiters.
-func (m *Machine) restoreRanks(former ...*Wait) {
+func (m *Machine) restoreRanks(former ...*schema.Wait) {
 	for _, w := range former {
 		c := m.waits.byKey.get(uint64(w.Ticket))
 		m.rerank(c, w)

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -38,7 +39,7 @@ type coverage map[string]bool
 
 func newCoverage() coverage {
 	seen := coverage{}
-	for kind, s := range Kinds() {
+	for kind, s := range schema.Kinds() {
 		if s != nil {
 			seen[fmt.Sprint("kind ", kind)] = false
 		}
@@ -46,8 +47,8 @@ func newCoverage() coverage {
 	return seen
 }
 
-func (seen coverage) note(c Command) {
-	seen[fmt.Sprint("kind ", kindOf(c))] = true
+func (seen coverage) note(c schema.Command) {
+	seen[fmt.Sprint("kind ", schema.KindOf(c))] = true
 	v := editable(c)
 	eachField(v, v.Type().Name(), func(path string, f reflect.Value) { seen[path] = seen[path] || !f.IsZero() })
 }
@@ -60,34 +61,34 @@ func (seen coverage) missing() []string {
 func roundTrips(seed int64, seen coverage) error {
 	p := replicaPair{New(), New()}
 	d, all := newDrawer(seed, p.running), commandTypes()
-	types := []reflect.Type{reflect.TypeFor[Acquire](), reflect.TypeFor[Release](), all[int(seed)%len(all)]}
+	types := []reflect.Type{reflect.TypeFor[schema.Acquire](), reflect.TypeFor[schema.Release](), all[int(seed)%len(all)]}
 	for range 1 + d.Intn(8) {
 		types = append(types, oneOf(d, all...))
 	}
-	start := Entry{Proposals: []Proposal{{Command: UseFormat{LatestFormat}}}}
+	start := schema.Entry{Proposals: []schema.Proposal{{Command: schema.UseFormat{Format: schema.LatestFormat}}}}
 	for i := range byte(3) {
-		start.Proposals = append(start.Proposals, Proposal{Command: NodeJoin{Name: fmt.Sprint("n", i+1), Nonce: [16]byte{i + 1}}})
+		start.Proposals = append(start.Proposals, schema.Proposal{Command: schema.NodeJoin{Name: fmt.Sprint("n", i+1), Nonce: [16]byte{i + 1}}})
 	}
 	if d.oneIn(2) { // a drain of h1 then covers all processes of this boot
-		start.Proposals = append(start.Proposals, Proposal{Command: NoteHosts{Set: []Host{{Origin: Origin{"h1", "x"}, Below: true}}}})
+		start.Proposals = append(start.Proposals, schema.Proposal{Command: schema.NoteHosts{Set: []schema.Host{{Origin: schema.Origin{Host: "h1", Boot: "x"}, Below: true}}}})
 	}
 	p.running.Apply(start)
 	p.restarted.Apply(start)
 	for seq := range uint64(80) {
 		d.stretches, d.stretchesLists = seq >= 50, seq >= 76
-		next := Proposal{Command: d.command(types)}
+		next := schema.Proposal{Command: d.command(types)}
 		if nodes := p.running.Nodes(); len(nodes) > 0 && !d.oneIn(8) {
-			next.Ask, next.Floor = Ask{oneOf(d, nodes...).Incarnation, seq}, seq-min(seq, 6)
+			next.Ask, next.Floor = schema.Ask{Node: oneOf(d, nodes...).Incarnation, Seq: seq}, seq-min(seq, 6)
 		}
-		d.script.now += Millis(d.Intn(10))
+		d.script.now += schema.Millis(d.Intn(10))
 		if d.oneIn(15) {
-			d.script.now += oneOf[Millis](d, 3000, 3000, 70_000, 90_000_000)
+			d.script.now += oneOf[schema.Millis](d, 3000, 3000, 70_000, 90_000_000)
 		}
-		result, err := p.apply(Entry{Now: d.script.now, Unix: 1_700_000_000_000 + d.script.now, Proposals: []Proposal{next}})
+		result, err := p.apply(schema.Entry{Now: d.script.now, Unix: 1_700_000_000_000 + d.script.now, Proposals: []schema.Proposal{next}})
 		if err != nil {
 			return fmt.Errorf("entry %d: %w\n%.500s", seq, err, fmt.Sprintf("%T%+[1]v", next.Command))
 		}
-		if result.Code != Refused {
+		if result.Code != schema.Refused {
 			seen.note(next.Command)
 		}
 	}
@@ -97,18 +98,18 @@ func roundTrips(seed int64, seen coverage) error {
 // replicaPair has a table that runs on, and one that restarts from a snapshot after every entry.
 type replicaPair struct{ running, restarted *Machine }
 
-func (p *replicaPair) apply(e Entry) (Result, error) {
-	decoded, err := DecodeEntry(AppendEntry(nil, e))
+func (p *replicaPair) apply(e schema.Entry) (schema.Result, error) {
+	decoded, err := schema.DecodeEntry(schema.AppendEntry(nil, e))
 	err = cmp.Or(err, compare("the entry", e, decoded))
 	if err != nil {
-		return Result{}, err
+		return schema.Result{}, err
 	}
 	got, other := p.running.Apply(e), p.restarted.Apply(decoded)
-	result, _, err := DecodeResult(AppendResult(nil, got.Results[0]))
+	result, _, err := schema.DecodeResult(schema.AppendResult(nil, got.Results[0]))
 	err = cmp.Or(err, compare("the result", got.Results[0], result), p.running.Check(), compare("the outcome after a restart", got, other))
 	for _, v := range encodedPart(got.Events) {
 		v.GaveUp = false // only for the server's own history
-		back, _, failed := DecodeEvent(AppendEvent(nil, v))
+		back, _, failed := schema.DecodeEvent(schema.AppendEvent(nil, v))
 		err = cmp.Or(err, failed, compare("an event", v, back))
 	}
 	if err != nil {
@@ -146,7 +147,7 @@ func encodeChecked(s *Snapshot) (b []byte, err error) {
 func contentsOf(m *Machine) any {
 	s := m.Snapshot()
 	holds, waits := s.holdsByFence(), s.Waits()
-	s.holds, s.waits, s.histories = shared[Hold]{}, shared[Wait]{}, s.sortedHistories()
+	s.holds, s.waits, s.histories = shared[schema.Hold]{}, shared[schema.Wait]{}, s.sortedHistories()
 	slices.SortFunc(s.results, func(a, b *JobResult) int { return a.Compare(b.JobID) })
 	for _, o := range s.sessions {
 		for i, a := range o.answers {

@@ -5,131 +5,22 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
-const (
-	// MaxRuns is the number of runs that the table remembers for a lock.
-	MaxRuns = 10
-
-	// The table remembers runs for at most this many locks.
-	maxHistories = 2048   // locks that were never requested with Once
-	maxSchedules = 16_384 // locks that were requested with Once, until a SetMemory
-
-	// An established schedule is remembered until keepEstablished after its window. Names that have run
-	// only once get few of these places, because most of them never run again. A smaller table has fewer of both.
-	maxEstablished  = maxSchedules / 2
-	maxUnproven     = maxSchedules / 8
-	keepEstablished = Millis(100 * 24 * 3_600_000)
-
-	// A window closes early by a tenth, but at most by maxSlack: no scheduler starts its jobs on the dot.
-	maxSlack = Millis(30_000)
-)
-
-// Moment is a point in time on two clocks: the table's time (see [Millis]) and Unix time.
-type Moment struct {
-	Table Millis
-	Unix  Millis // on the leader's wall clock, since 1970; 0 if the entry had no such time
-}
-
-// Until returns the time from a to b, or 0 if b is not later. It measures on both clocks, and
-// returns the longer span. Either span may be too short: the table's clock stops during elections,
-// and a wall clock may be set back.
-func (a Moment) Until(b Moment) Millis {
-	span := b.Table - min(a.Table, b.Table)
-	if a.Unix != 0 && b.Unix > a.Unix {
-		span = max(span, b.Unix-a.Unix)
-	}
-	return span
-}
-
 // ago returns the time of the present entry minus span, on both clocks.
-func (m *Machine) ago(span Millis) Moment {
-	return Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
+func (m *Machine) ago(span schema.Millis) schema.Moment {
+	return schema.Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
 }
 
-// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited], [Unstarted] or [Accepted].
-type Exit uint16
-
-const (
-	ExitUnknown Exit = iota
-	ExitNotRun       // the command never started, so the hold does not count as a run
-
-	exitSuccess
-	exitUnstarted = exitSuccess + 256
-
-	// ExitSaved says that the work was saved and ended on request, so it has no status yet. Below
-	// [FormatResults], it becomes ExitUnknown.
-	ExitSaved = exitUnstarted + 256
-
-	exitAccepted = ExitSaved + 1
-	lastAccepted = exitAccepted + 255
-
-	// ExitDied says that the process of a named job has died without a status, and ExitLeft that it has exited
-	// normally without a release. A [Release] can have only ExitDied. Below [FormatDeaths], it becomes ExitUnknown.
-	ExitDied = lastAccepted + 1
-	ExitLeft = ExitDied + 1
-
-	maxExit = ExitLeft
-)
-
-// formatUnstarted is the first format with [Unstarted].
-const formatUnstarted = 8
-
-// Exited returns the Exit for an exit status.
-func Exited(status uint8) Exit { return exitSuccess + Exit(status) }
-
-// Unstarted returns the Exit for a command that could not be started, with a status such as 127. The
-// table remembers a run without Once, so the failure shows, and no request is skipped because of it.
-func Unstarted(status uint8) Exit { return exitUnstarted + Exit(status) }
-
-// Accepted returns the Exit for a run whose client says that the work is done, whatever the status, and even if
-// the hold was giving way. Below [FormatCalls], it becomes [Exited].
-func Accepted(status uint8) Exit { return exitAccepted + Exit(status) }
-
-func (e Exit) accepted() bool { return e >= exitAccepted && e <= lastAccepted }
-
-// AwaitsStatus reports whether a release that comes after the end of the hold may still replace e.
-func (e Exit) AwaitsStatus() bool { return e == ExitUnknown || e == ExitDied || e == ExitLeft }
-
-func (e Exit) succeeded() bool { return e == exitSuccess || e.accepted() }
-
-func (e Exit) unstarted() bool { return e >= exitUnstarted && e < ExitSaved }
-
-// Status returns the exit status, if it is known.
-func (e Exit) Status() (status uint8, known bool) {
-	switch {
-	case e == ExitSaved, e == ExitDied, e == ExitLeft:
-		return 0, false
-	case e.accepted():
-		return uint8(e - exitAccepted), true
-	case e.unstarted():
-		return uint8(e - exitUnstarted), true
-	}
-	return uint8(max(e, exitSuccess) - exitSuccess), e >= exitSuccess
-}
-
-// Undone returns the Exit with which a client releases a grant that it never used: ExitNotRun for a
-// run. For other holds it is ExitUnknown, so that the release does not need [FormatRuns].
-func (x Extras) Undone() Exit {
-	if x.Record || x.Once != 0 {
-		return ExitNotRun
-	}
-	return ExitUnknown
-}
-
-// Start is the beginning of a run.
-type Start struct {
-	At   Moment
-	Once bool   // its request had Once
-	Sure bool   // with Once: a Renew has shown that the command runs
-	Late Millis // with Once: how long before At its client began to ask; 0 before FormatQueues
-}
+func exitSucceeded(e schema.Exit) bool { return e == schema.ExitSuccess || e.Accepted() }
 
 // start returns the Start of a run that is granted now. If the request was queued, w is its waiter.
-func (m *Machine) start(a *Acquire, w *Wait) *Start {
-	s := &Start{At: m.ago(0), Once: a.Once != 0}
-	if s.Once && m.format >= FormatQueues {
+func (m *Machine) start(a *schema.Acquire, w *schema.Wait) *schema.Start {
+	s := &schema.Start{At: m.ago(0), Once: a.Once != 0}
+	if s.Once && m.format >= schema.FormatQueues {
 		if s.Late = a.Age; w != nil {
 			s.Late = w.Asked.Until(s.At)
 		}
@@ -138,65 +29,38 @@ func (m *Machine) start(a *Acquire, w *Wait) *Start {
 }
 
 // covers reports whether a run is recent enough to skip a request: see Runs in the package comment.
-func (m *Machine) covers(run *Start, asked Moment, window Millis) bool {
-	if m.format >= FormatQueues {
-		slack := min(window/10, maxSlack)
+func (m *Machine) covers(run *schema.Start, asked schema.Moment, window schema.Millis) bool {
+	if m.format >= schema.FormatQueues {
+		slack := min(window/10, schema.MaxSlack)
 		window -= slack + min(run.Late, window/2-slack)
 	}
 	return run.At.Until(asked) < window
 }
 
-// SureAfter is the minimum age of a hold with Once at which a [Renew] proves that its command is
-// running. Before that age, the client may still undo the grant: release it without starting the
-// command. The job has then not run, so the next request must be granted, not skipped.
-const SureAfter = Millis(500)
-
 // confirm returns the Start that a hold has after a Renew. If the run has Once, and has lasted for
 // SureAfter, the result has Sure set. Otherwise confirm returns its argument unchanged.
-func (m *Machine) confirm(run *Start) *Start {
-	if run == nil || !run.Once || run.Sure || m.now-run.At.Table < SureAfter {
+func (m *Machine) confirm(run *schema.Start) *schema.Start {
+	if run == nil || !run.Once || run.Sure || m.now-run.At.Table < schema.SureAfter {
 		return run
 	}
-	return &Start{At: run.At, Once: true, Sure: true, Late: run.Late}
-}
-
-// Run records an ended hold that had a [Start], or that came in the middle of a saved job. It is never changed.
-type Run struct {
-	Start
-	Fence Fence
-	Owner string
-	ID    RequestID
-	Host  string
-	Took  Millis
-	Cause Cause
-	Exit  Exit
-	Begun bool   // a [NoteCheckpoint] has shown that its command was started or restored; false before format 12
-	By    string // as in the hold's EventReleased; empty before FormatQueues
-
-	// These fields are zero before FormatResults.
-	User string // as in the hold's Detail: see [Run.UserName]
-	Job  Job
-
-	Checkpoint uint64 `json:",omitempty"` // as in the hold's Detail; 0 before format 13
-
-	JobName string `json:",omitempty"` // with Once: the name of its job, unless that is implied; empty before format 15
+	return &schema.Start{At: run.At, Once: true, Sure: true, Late: run.Late}
 }
 
 // history contains the last runs of a lock. It is never changed, so snapshots share it. If the lock
 // was requested with Once, window is not 0, and the history is called a schedule.
 type history struct {
 	name   string
-	runs   []*Run // sorted by the time when they ended
-	window Millis // the longest Once that a request for this lock has had
-	user   string // the schedule counts for this user's share; empty without a SetMemory
+	runs   []*schema.Run // sorted by the time when they ended
+	window schema.Millis // the longest Once that a request for this lock has had
+	user   string        // the schedule counts for this user's share; empty without a SetMemory
 
 	// last is the latest run with Once, and good is the latest run with Once that succeeded. They
 	// have fields of their own, because later runs may push them out of the list, which keeps MaxRuns.
-	last, good *Run
-	periods    periods // zero before formatPeriods
-	excused    Millis  // a Dismiss has made the schedule's time count from this Unix time, or has set untilNextRun
+	last, good *schema.Run
+	periods    periods       // zero before formatPeriods
+	excused    schema.Millis // a Dismiss has made the schedule's time count from this Unix time, or has set UntilNextRun
 
-	// These fields are zero before formatOnceJobs.
+	// These fields are zero before FormatOnceJobs.
 	unnamed onceRuns  // of the runs without a JobName, which count for every job
 	jobs    []onceJob // in the order of their first requests
 
@@ -206,14 +70,14 @@ type history struct {
 // histories are the histories of all locks.
 type histories struct {
 	byName    map[string]*history
-	users     share.Counts // of the schedules, by their weights
-	further   int          // what the weights add to the number of schedules
-	nextSweep Millis       // see sweepEvery
+	users     share.Counts  // of the schedules, by their weights
+	further   int           // what the weights add to the number of schedules
+	nextSweep schema.Millis // see sweepEvery
 }
 
 // Runs returns the last runs of a lock that have ended, the latest one last. The caller must not
 // change the list.
-func (m *Machine) Runs(name string) []*Run { return m.histories.get(name).runs }
+func (m *Machine) Runs(name string) []*schema.Run { return m.histories.get(name).runs }
 
 // get returns a copy of a lock's history, which may be empty.
 func (hs *histories) get(name string) history {
@@ -247,15 +111,15 @@ func (hs *histories) unsorted() []*history {
 // trim forgets the histories whose last runs are oldest, if there are too many. It forgets a
 // quarter at a time, so that it rarely has to sort. It keeps all schedules, and those with an unfinished run longest.
 func (hs *histories) trim(format uint64) {
-	if hs.unscheduled() <= maxHistories {
+	if hs.unscheduled() <= schema.MaxHistories {
 		return
 	}
 	list := slices.DeleteFunc(hs.unsorted(), func(h *history) bool { return h.window != 0 })
 	slices.SortFunc(list, func(a, b *history) int {
 		return cmp.Or(cmp.Compare(a.runs[len(a.runs)-1].Fence, b.runs[len(b.runs)-1].Fence), cmp.Compare(a.name, b.name))
 	})
-	if format >= formatSequels {
-		isOpen := func(h *history) bool { return slices.ContainsFunc(h.runs, (*Run).unfinished) }
+	if format >= schema.FormatSequels {
+		isOpen := func(h *history) bool { return slices.ContainsFunc(h.runs, (*schema.Run).Unfinished) }
 		open := slices.DeleteFunc(slices.Clone(list), func(h *history) bool { return !isOpen(h) })
 		list = append(slices.DeleteFunc(list, isOpen), open...)
 	}
@@ -265,7 +129,7 @@ func (hs *histories) trim(format uint64) {
 }
 
 // closedFor reports whether a schedule's window has passed at least span ago.
-func (h *history) closedFor(span Millis, now Moment) bool {
+func (h *history) closedFor(span schema.Millis, now schema.Moment) bool {
 	if h.last == nil {
 		return true
 	}
@@ -274,15 +138,15 @@ func (h *history) closedFor(span Millis, now Moment) bool {
 }
 
 // mayForget reports whether a schedule may make room for a new one.
-func (m *Machine) mayForget(h *history, now Moment) bool {
+func (m *Machine) mayForget(h *history, now schema.Moment) bool {
 	idle := m.locks.get(h.name) == nil && h.closedFor(0, now)
-	return idle && (!h.established || h.closedFor(keepEstablished, now))
+	return idle && (!h.established || h.closedFor(schema.KeepEstablished, now))
 }
 
 // establish gives the free places for established schedules to those with the most runs, and among
 // these to the oldest. It also updates all, which lists all histories.
 func (m *Machine) establish(all []*history) {
-	if m.format < FormatQueues {
+	if m.format < schema.FormatQueues {
 		return
 	}
 	taken, now := 0, m.ago(0)
@@ -291,11 +155,11 @@ func (m *Machine) establish(all []*history) {
 			taken++
 		}
 	}
-	unproven, proven := min(maxUnproven, m.scheduleBound()/8), min(maxEstablished, m.scheduleBound()/2)
+	unproven, proven := min(schema.MaxUnproven, m.scheduleBound()/8), min(schema.MaxEstablished, m.scheduleBound()/2)
 	fits := func(h *history) bool { return taken < unproven || len(h.runs) > 1 && taken < proven }
 	var candidates []int
 	for i, h := range all {
-		if !h.established && len(h.runs) > 0 && fits(h) && !h.closedFor(keepEstablished, now) {
+		if !h.established && len(h.runs) > 0 && fits(h) && !h.closedFor(schema.KeepEstablished, now) {
 			candidates = append(candidates, i)
 		}
 	}
@@ -316,29 +180,29 @@ func (m *Machine) establish(all []*history) {
 
 // ranFor reports whether a request with Once must be skipped because of a run. If so, it also
 // returns the answer. The parameter asked is the moment when the client began to ask.
-func (m *Machine) ranFor(a *Acquire, asked Moment) (answer Result, skip bool) {
+func (m *Machine) ranFor(a *schema.Acquire, asked schema.Moment) (answer schema.Result, skip bool) {
 	if a.Once == 0 {
-		return Result{}, false
+		return schema.Result{}, false
 	}
 	if l := m.locks.get(a.Locks[0]); l != nil && l.holders.head != nil && !a.Retry {
 		h := l.holders.head.claim.hold
 		scheduled := h.Run != nil && h.Run.Once && mayBeSameJob(m.onceNameOfHold(h), m.onceNameOfRequest(a))
 		countsAsStarted := scheduled && (h.Run.Sure || !a.Block) // a request that can wait awaits the proof
 		if countsAsStarted && m.covers(h.Run, asked, a.Once) {
-			return Result{Code: Skipped, Owner: h.Owner}, true
+			return schema.Result{Code: schema.Skipped, Owner: h.Owner}, true
 		}
 	}
 	h := m.histories.get(a.Locks[0])
 	run := m.runFor(&h, a)
-	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (RequestID{}) {
+	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (schema.RequestID{}) {
 		// The run was an earlier grant to this same claimant. Since the client is retrying, it
 		// never received that grant, and never started its command.
-		return Result{}, false
+		return schema.Result{}, false
 	}
 	if run != nil && m.covers(&run.Start, asked, a.Once) {
-		return Result{Code: Skipped, Owner: run.Owner, RunExit: m.runExit(run)}, true
+		return schema.Result{Code: schema.Skipped, Owner: run.Owner, RunExit: m.runExit(run)}, true
 	}
-	return Result{}, false
+	return schema.Result{}, false
 }
 
 // skipWaiters ends the waiters of a lock that ranFor now skips. The caller must call grantWaiters.
@@ -347,10 +211,10 @@ func (m *Machine) skipWaiters(name string) {
 	if l == nil || l.once == nil {
 		return
 	}
-	for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.rank()) {
+	for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.Rank()) {
 		w := s.claim.wait
 		if answer, skip := m.ranFor(&w.Request, w.Asked); skip {
-			m.endWait(m.waits.byKey.get(uint64(w.Ticket)), EventWithdrawn, CauseSkipped)
+			m.endWait(m.waits.byKey.get(uint64(w.Ticket)), schema.EventWithdrawn, schema.CauseSkipped)
 			e := &m.events[len(m.events)-1]
 			e.By, e.RunExit = answer.Owner, answer.RunExit
 		}
@@ -358,43 +222,43 @@ func (m *Machine) skipWaiters(name string) {
 }
 
 // record remembers the run of a hold that has ended. The caller must call grantWaiters.
-func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
+func (m *Machine) record(h *schema.Hold, cause schema.Cause, by string, exit schema.Exit) {
 	if h.Detail != nil && h.Detail.Job.Resumes {
 		m.recheckPrecedence(h.Locks...)
 	}
-	start, locks := Start{At: h.Began}, h.Locks
+	start, locks := schema.Start{At: h.Began}, h.Locks
 	if h.Run != nil {
 		start = *h.Run
 	} else {
 		locks = m.interruptedLocks(h)
 	}
-	if len(locks) == 0 || exit == ExitNotRun {
+	if len(locks) == 0 || exit == schema.ExitNotRun {
 		return
 	}
-	run := &Run{Start: start, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: start.At.Until(m.ago(0)), Cause: cause, Exit: exit}
-	if m.format >= FormatQueues {
+	run := &schema.Run{Start: start, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: start.At.Until(m.ago(0)), Cause: cause, Exit: exit}
+	if m.format >= schema.FormatQueues {
 		run.By = by
 	}
-	if m.format >= FormatResults {
+	if m.format >= schema.FormatResults {
 		run.User, run.Job = h.Details().User, h.Details().Job
 	}
-	run.Begun = m.format >= formatSequels && h.Details().CheckpointTurn != 0
-	if m.format >= formatPrecedence {
+	run.Begun = m.format >= schema.FormatSequels && h.Details().CheckpointTurn != 0
+	if m.format >= schema.FormatPrecedence {
 		run.Checkpoint = h.Details().Checkpoint
 	}
-	if exit.unstarted() {
-		run.Start = Start{At: run.At}
+	if exit.Unstarted() {
+		run.Start = schema.Start{At: run.At}
 	}
 	if run.Once {
 		run.JobName = m.rememberedName(h)
 	}
 	for _, name := range locks {
 		hist := m.histories.get(name)
-		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-MaxRuns+1):], []*Run{run})
+		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-schema.MaxRuns+1):], []*schema.Run{run})
 		if run.Once && hist.last != nil && m.format >= formatPeriods {
 			hist.periods.note(m.timeBetween(hist.last.At, run.At))
 		}
-		if run.Once && hist.excused == untilNextRun {
+		if run.Once && hist.excused == schema.UntilNextRun {
 			hist.excused = 0
 		}
 		m.noteRun(hist, run)
@@ -406,13 +270,13 @@ func (m *Machine) record(h *Hold, cause Cause, by string, exit Exit) {
 // recordLate adds the exit status to a run whose hold has ended before the release came. This
 // happens often: the node reports that the command's process has ended before lockersh sends the
 // release. A run has no job name, so isJudged says that the results have taken an exit without a status.
-func (m *Machine) recordLate(c Release, isJudged bool) {
+func (m *Machine) recordLate(c schema.Release, isJudged bool) {
 	if _, known := c.Exit.Status(); !known && !isJudged {
 		return
 	}
 	for _, name := range c.Locks {
 		hist := m.histories.get(name)
-		i := slices.IndexFunc(hist.runs, func(r *Run) bool { return r.Fence == c.Fence && r.Owner == c.Owner })
+		i := slices.IndexFunc(hist.runs, func(r *schema.Run) bool { return r.Fence == c.Fence && r.Owner == c.Owner })
 		if i >= 0 && hist.runs[i].Exit.AwaitsStatus() {
 			run := *hist.runs[i]
 			run.Exit = c.Exit
@@ -425,7 +289,7 @@ func (m *Machine) recordLate(c Release, isJudged bool) {
 
 // noteRun stores hist after run was added to it or changed. It updates last and good, and ends the
 // waiters that must be skipped because of run. The caller must call grantWaiters.
-func (m *Machine) noteRun(hist history, run *Run) {
+func (m *Machine) noteRun(hist history, run *schema.Run) {
 	if run.Once {
 		m.noteOnce(&hist, run)
 	}
@@ -441,14 +305,14 @@ func (m *Machine) checkHistories() error {
 	for _, h := range hs.unsorted() {
 		schedules += int(h.weight())
 		if h.established {
-			if established++; established > maxEstablished || m.format < FormatQueues {
-				return fmt.Errorf("I21: the schedule of %s cannot be established", brief(h.name))
+			if established++; established > schema.MaxEstablished || m.format < schema.FormatQueues {
+				return fmt.Errorf("I21: the schedule of %s cannot be established", wire.Brief(h.name))
 			}
 		}
 		needsSchedule := len(h.runs) == 0 || h.last != nil || h.good != nil || len(h.jobs) > 0
 		lacksSchedule := needsSchedule && h.window == 0
-		if checkName(h.name) != nil || len(h.runs) > MaxRuns || len(h.jobs) > maxOnceJobs || lacksSchedule {
-			return fmt.Errorf("I21: the history of %s is invalid", brief(h.name))
+		if schema.CheckName(h.name) != nil || len(h.runs) > schema.MaxRuns || len(h.jobs) > maxOnceJobs || lacksSchedule {
+			return fmt.Errorf("I21: the history of %s is invalid", wire.Brief(h.name))
 		}
 		for _, r := range append(h.runsWithOnce(), h.runs...) {
 			if r == nil {
@@ -456,12 +320,12 @@ func (m *Machine) checkHistories() error {
 			}
 			neverGranted := r.Fence == 0 || r.Fence > m.fence || r.At.Table > m.now
 			if neverGranted || r.Once && h.window == 0 {
-				return fmt.Errorf("I21: a run of %s is in the future, or has no schedule", brief(h.name))
+				return fmt.Errorf("I21: a run of %s is in the future, or has no schedule", wire.Brief(h.name))
 			}
 		}
 	}
-	tooManySchedules := schedules > share.MaxSchedules || m.memory == 0 && schedules > maxSchedules
-	if schedules != hs.schedules() || tooManySchedules || hs.unscheduled() > maxHistories {
+	tooManySchedules := schedules > share.MaxSchedules || m.memory == 0 && schedules > schema.MaxSchedules
+	if schedules != hs.schedules() || tooManySchedules || hs.unscheduled() > schema.MaxHistories {
 		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
@@ -28,7 +29,7 @@ const (
 	byFormer                      // results without a Call, by Call.Former
 )
 
-func lostOf(job JobID) link {
+func lostOf(job schema.JobID) link {
 	l := link{kind: lostByJob, lock: job.Lock, user: job.User, name: job.Name, number: job.Call}
 	if job.Name != "" {
 		l.program = job.Program
@@ -46,7 +47,7 @@ func (j *JobResult) links() (list []link) {
 		l.kind, l.number = failedByCall, j.Failure.Call.Digest
 	case j.Name != "":
 		l.kind, l.number = soundByCall, j.Last.Call.Digest
-	case j.Digest == 0 && !j.Last.Call.stated() && strings.Contains(j.Program, " "):
+	case j.Digest == 0 && !j.Last.Call.Stated() && strings.Contains(j.Program, " "):
 		l.kind, l.number = byFormer, uint64(crc32.ChecksumIEEE([]byte(j.Program)))
 	default:
 		return list
@@ -76,20 +77,20 @@ func (rs *results) unlink(j *JobResult) {
 }
 
 // jobOf returns the id of the result that has the open failures of a run's job.
-func (r *JobRun) jobOf(lock, user string) JobID {
+func (r *JobRun) jobOf(lock, user string) schema.JobID {
 	switch {
 	case r.Call.Name == "":
-		return JobID{Lock: lock, User: user, Program: r.Program, Call: r.Call.Digest}
+		return schema.JobID{Lock: lock, User: user, Program: r.Program, Call: r.Call.Digest}
 	case r.implied:
-		return JobID{Lock: lock, User: user, Program: r.Program, Name: r.Call.Name}
+		return schema.JobID{Lock: lock, User: user, Program: r.Program, Name: r.Call.Name}
 	}
-	return JobID{Lock: lock, User: user, Name: r.Call.Name}
+	return schema.JobID{Lock: lock, User: user, Name: r.Call.Name}
 }
 
 // namesake returns the other id under which the results may know a run of a named job: that of the given name for an
-// implied name, and the reverse. A repetition by hand gives the name, and so did all runs below formatSameJob.
-func (r *JobRun) namesake(job JobID) (other JobID, exists bool) {
-	other = JobID{Lock: job.Lock, User: job.User, Name: job.Name}
+// implied name, and the reverse. A repetition by hand gives the name, and so did all runs below FormatSameJob.
+func (r *JobRun) namesake(job schema.JobID) (other schema.JobID, exists bool) {
+	other = schema.JobID{Lock: job.Lock, User: job.User, Name: job.Name}
 	if job.Program == "" {
 		other.Program = r.Program
 	}
@@ -109,7 +110,7 @@ func (r *JobRun) repeats(earlier *JobRun) bool {
 
 // judgeCall is judge for a hold with a Call. The run counts for the locks of ids. A hold without a command
 // counts only if it opens or closes a failure, or else monitors would expect successes that it never reports.
-func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun, ranCommand bool) {
+func (m *Machine) judgeCall(h *schema.Hold, ids []schema.JobID, run *JobRun, ranCommand bool) {
 	rs, d, user := &m.results, h.Details(), h.UserName()
 	m.addCall(run, h)
 	sequel, isSequel := sequelRemedy(run, d.Continues)
@@ -127,14 +128,14 @@ func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun, ranCommand bool) 
 			m.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
 		}
 	}
-	succeeded := run.Verdict() == VerdictSucceeded
+	succeeded := run.Verdict() == schema.VerdictSucceeded
 	if !succeeded && !m.endsCleanly(run) {
 		return
 	}
 	// The same request may have failed under any lock that it asks for.
 	for _, lock := range m.possibleLocks(h) {
 		switch {
-		case slices.ContainsFunc(ids, func(id JobID) bool { return id.Lock == lock }):
+		case slices.ContainsFunc(ids, func(id schema.JobID) bool { return id.Lock == lock }):
 		case succeeded:
 			m.closeBySuccess(lock, user, run)
 		default:
@@ -144,13 +145,13 @@ func (m *Machine) judgeCall(h *Hold, ids []JobID, run *JobRun, ranCommand bool) 
 }
 
 // addCall gives a run the facts of its hold's Call.
-func (m *Machine) addCall(run *JobRun, h *Hold) {
-	run.Call, run.Program, run.called, run.request = h.Call, h.Command, h.Call.began(h.Began.Unix), h.ID.number()
-	run.implied, run.steadyCall, run.steadyEnd = h.Details().ImpliedName, h.Call.began(m.steadyTime(h.Began.Table)), m.steadyTime(m.now)
+func (m *Machine) addCall(run *JobRun, h *schema.Hold) {
+	run.Call, run.Program, run.called, run.request = h.Call, h.Command, callBegan(&h.Call, h.Began.Unix), numberOf(h.ID)
+	run.implied, run.steadyCall, run.steadyEnd = h.Details().ImpliedName, callBegan(&h.Call, m.steadyTime(h.Began.Table)), m.steadyTime(m.now)
 }
 
 // continuedJobs returns the jobs whose interrupted runs a run may take over.
-func (rs *results) continuedJobs(lock, user string, run *JobRun) []JobID {
+func (rs *results) continuedJobs(lock, user string, run *JobRun) []schema.JobID {
 	job := run.jobOf(lock, user)
 	ids := append(rs.formerJobs(lock, user, run), job)
 	other, exists := run.namesake(job)
@@ -162,15 +163,15 @@ func (rs *results) continuedJobs(lock, user string, run *JobRun) []JobID {
 }
 
 // possibleLocks returns the locks of a hold, and those that its request or its parents would have taken instead.
-func (m *Machine) possibleLocks(h *Hold) []string {
+func (m *Machine) possibleLocks(h *schema.Hold) []string {
 	locks := slices.Concat(h.Locks, h.Details().Alternatives)
-	if m.format < formatSameJob {
+	if m.format < schema.FormatSameJob {
 		return locks
 	}
 	for _, parent := range m.lineage(m.parentOf(h)) {
 		locks = append(locks, parent.Details().Alternatives...)
 	}
-	if m.format >= formatLedger && h.Under() != 0 {
+	if m.format >= schema.FormatLedger && h.Under() != 0 {
 		locks = append(locks, request.StaleTicketLock)
 	}
 	return locks
@@ -179,8 +180,8 @@ func (m *Machine) possibleLocks(h *Hold) []string {
 // noteCall adds a run to the results of a lock. The caller must call trimResults.
 func (m *Machine) noteCall(lock, user string, run *JobRun, once bool) {
 	rs := &m.results
-	job, succeeded := run.jobOf(lock, user), run.Verdict() == VerdictSucceeded
-	summary := job.summary()
+	job, succeeded := run.jobOf(lock, user), run.Verdict() == schema.VerdictSucceeded
+	summary := job.Summary()
 	expected := false
 	if succeeded {
 		named := m.closeBySuccess(lock, user, run)
@@ -207,7 +208,7 @@ func (m *Machine) noteCall(lock, user string, run *JobRun, once bool) {
 
 // closeBySuccess closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
 // else the zero value.
-func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named JobID) {
+func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named schema.JobID) {
 	rs, r := &m.results, remedy{bySuccess, success}
 	if former := success.asWrapper(); former != nil {
 		m.closeBySuccess(lock, user, former)
@@ -223,13 +224,13 @@ func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named JobI
 	if other, exists := success.namesake(named); exists {
 		m.closeJob(other, r, isSameWork)
 	}
-	unnamed := JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}
+	unnamed := schema.JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}
 	m.closeUnnamed(unnamed, r)
 	for _, job := range rs.formerJobs(lock, user, success) {
 		m.closeJob(job, r, anyFailure)
 	}
 	if !success.Pooled {
-		m.closeFailures(JobID{Lock: lock, User: user, Digest: anyProgram}, r)
+		m.closeFailures(schema.JobID{Lock: lock, User: user, Digest: anyProgram}, r)
 	}
 	return named
 }
@@ -251,7 +252,7 @@ func (m *Machine) closeByCleanEnd(lock, user string, run *JobRun) bool {
 
 // closeUnnamed applies a success or a clean end to a job without a name. The run mends the calls that it repeats, and
 // the earlier grants of its own request.
-func (m *Machine) closeUnnamed(job JobID, r remedy) (closed bool) {
+func (m *Machine) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
 	if m.hasLedger(r.run) && r.run.request != 0 {
 		closed = m.closeFailures(job, remedy{byNewGrant, r.run})
 	}
@@ -259,12 +260,12 @@ func (m *Machine) closeUnnamed(job JobID, r remedy) (closed bool) {
 }
 
 // closeJob applies a remedy to a job if its last failure was the same work. Each of its lost waiters counts by itself.
-func (m *Machine) closeJob(job JobID, r remedy, isSameWork func(failure *JobRun) bool) (closed bool) {
-	ids := []JobID{job}
+func (m *Machine) closeJob(job schema.JobID, r remedy, isSameWork func(failure *JobRun) bool) (closed bool) {
+	ids := []schema.JobID{job}
 	for lost := range m.results.linked[lostOf(job)] {
 		ids = append(ids, lost.JobID)
 	}
-	slices.SortFunc(ids, JobID.Compare) // a ledger keeps the order of the closed failures
+	slices.SortFunc(ids, schema.JobID.Compare) // a ledger keeps the order of the closed failures
 	for _, id := range ids {
 		failure := m.results.get(id).Failure
 		if failure != nil && isSameWork(failure) {
@@ -276,14 +277,14 @@ func (m *Machine) closeJob(job JobID, r remedy, isSameWork func(failure *JobRun)
 
 // repeatedJob returns the named job that a run without a name repeats, or the zero value. Jobs that have failed come first.
 // If several names have the same call, as in a sweep, the run stands for none of them.
-func (rs *results) repeatedJob(lock, user string, run *JobRun) (job JobID) {
+func (rs *results) repeatedJob(lock, user string, run *JobRun) (job schema.JobID) {
 	for _, kind := range [...]linkKind{failedByCall, soundByCall} {
 		for j := range rs.linked[link{kind: kind, lock: lock, user: user, number: run.Call.Digest}] {
 			ambiguous := job.Name != "" && job.Name != j.Name
 			if ambiguous || j.Failure != nil && !run.repeats(j.Failure) {
-				return JobID{}
+				return schema.JobID{}
 			}
-			job = JobID{Lock: lock, User: user, Name: j.Name, Program: max(job.Program, j.Program)} // max, because the map has no order
+			job = schema.JobID{Lock: lock, User: user, Name: j.Name, Program: max(job.Program, j.Program)} // max, because the map has no order
 		}
 		if job.Name != "" {
 			break
@@ -294,7 +295,7 @@ func (rs *results) repeatedJob(lock, user string, run *JobRun) (job JobID) {
 
 // dropNamesake removes and returns the result that the same program has left under the other id of a job, or else
 // returns the zero value. So a monitor expects the job's successes only once.
-func (rs *results) dropNamesake(job JobID, success *JobRun) JobResult {
+func (rs *results) dropNamesake(job schema.JobID, success *JobRun) JobResult {
 	other, exists := success.namesake(job)
 	j := rs.get(other)
 	if !exists || j.Last == nil || j.Failure != nil || !success.hasProgramOf(j.Last) {
@@ -305,7 +306,7 @@ func (rs *results) dropNamesake(job JobID, success *JobRun) JobResult {
 }
 
 // asWrapper returns the run as a client of FormatCalls has stated it, if that client took a wrapper for the program.
-// Otherwise, and below formatSameJob, it returns nil.
+// Otherwise, and below FormatSameJob, it returns nil.
 func (r *JobRun) asWrapper() *JobRun {
 	if r.steadyEnd == 0 || r.Call.Former == 0 {
 		return nil
@@ -321,14 +322,14 @@ func (r *JobRun) asWrapper() *JobRun {
 }
 
 // dropWrapper ends the expectation of successes under the name of a job's wrapper, and reports whether there was one.
-func (rs *results) dropWrapper(job JobID, success *JobRun) (expected bool) {
+func (rs *results) dropWrapper(job schema.JobID, success *JobRun) (expected bool) {
 	former := success.asWrapper()
 	if former == nil {
 		return false
 	}
 	expected = rs.dropPredecessors(job, former)
 	for _, program := range [...]string{former.Program, ""} {
-		id := JobID{Lock: job.Lock, User: job.User, Name: job.Name, Program: program}
+		id := schema.JobID{Lock: job.Lock, User: job.User, Name: job.Name, Program: program}
 		j := rs.get(id)
 		if id == job || !j.Expected {
 			continue
@@ -343,8 +344,8 @@ func (rs *results) dropWrapper(job JobID, success *JobRun) (expected bool) {
 }
 
 // formerPrograms returns the programs under which the results may know the work of a run, in no order.
-func (rs *results) formerPrograms(lock, user string, run *JobRun) []JobID {
-	ids := []JobID{{Lock: lock, User: user, Program: run.Program}}
+func (rs *results) formerPrograms(lock, user string, run *JobRun) []schema.JobID {
+	ids := []schema.JobID{{Lock: lock, User: user, Program: run.Program}}
 	for j := range rs.linked[link{kind: byFormer, lock: lock, user: user, number: uint64(run.Call.Former)}] {
 		if j.Program != run.Program {
 			ids = append(ids, j.JobID)
@@ -354,7 +355,7 @@ func (rs *results) formerPrograms(lock, user string, run *JobRun) []JobID {
 }
 
 // formerJobs returns the jobs for which a run would count if it stated no Call.
-func (rs *results) formerJobs(lock, user string, run *JobRun) []JobID {
+func (rs *results) formerJobs(lock, user string, run *JobRun) []schema.JobID {
 	if run.Pooled && run.Job.Digest == 0 {
 		return nil
 	}
@@ -367,13 +368,13 @@ func (rs *results) formerJobs(lock, user string, run *JobRun) []JobID {
 
 // dropPredecessors ends the expectation of successes under the program that a job had before it got its name, or
 // before its client stated a Call. It reports whether there was such an expectation.
-func (rs *results) dropPredecessors(job JobID, success *JobRun) (expected bool) {
+func (rs *results) dropPredecessors(job schema.JobID, success *JobRun) (expected bool) {
 	for _, id := range rs.formerPrograms(job.Lock, job.User, success) {
 		j := rs.get(id)
 		if id == job || !j.Expected {
 			continue
 		}
-		mayBeSameCall := !j.Last.Call.stated() || j.Last.Call.Digest == success.Call.Digest
+		mayBeSameCall := !j.Last.Call.Stated() || j.Last.Call.Digest == success.Call.Digest
 		if mayBeSameCall {
 			expected, j.Expected = true, false
 			rs.put(j)
@@ -384,9 +385,9 @@ func (rs *results) dropPredecessors(job JobID, success *JobRun) (expected bool) 
 
 // shareSchedule lets a success with Once and without a Call count for the job that has the name of its lock. So hosts
 // with both kinds of clients can take turns.
-func (m *Machine) shareSchedule(id JobID, success *JobRun) {
+func (m *Machine) shareSchedule(id schema.JobID, success *JobRun) {
 	rs, r := &m.results, remedy{bySuccess, success}
-	jobs, former := []JobID{{Lock: id.Lock, User: id.User, Name: id.Lock}}, crc32.ChecksumIEEE([]byte(id.Program))
+	jobs, former := []schema.JobID{{Lock: id.Lock, User: id.User, Name: id.Lock}}, crc32.ChecksumIEEE([]byte(id.Program))
 	for job, j := range rs.byLock[id.Lock] {
 		isImplied := job.Name == id.Lock && job.Program != ""
 		sameProgram := job.Program == id.Program || id.Program != "" && j.Last.Call.Former == former

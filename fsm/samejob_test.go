@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"unsafe"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // modelCall is a call as its user sees it. line stands for its locks, host, directory and words.
@@ -20,9 +22,9 @@ type modelCall struct {
 	implied      bool
 	line         uint64
 	asked        []string
-	began, ended Millis // true times
-	stamp        Millis // ended, by the leader's clock
-	reservation  Pass
+	began, ended schema.Millis // true times
+	stamp        schema.Millis // ended, by the leader's clock
+	reservation  schema.Pass
 }
 
 // modelJob has a given name, or a program and either an implied name or a line.
@@ -69,65 +71,65 @@ func (m failureModel) repeatsOneName(c modelCall, lock string) bool {
 	return len(names) == 1 && !early
 }
 
-func randomCall(rng *rand.Rand, n int) Acquire {
-	shapes := []Acquire{
+func randomCall(rng *rand.Rand, n int) schema.Acquire {
+	shapes := []schema.Acquire{
 		{Locks: []string{"a"}},
-		{Locks: []string{"a"}, Mode: Shared},
+		{Locks: []string{"a"}, Mode: schema.Shared},
 		{Locks: []string{"a", "b"}},
-		{Locks: []string{"b", "c"}, Choice: All},
-		{Locks: []string{"pool"}, Mode: Slots, Slots: 3},
+		{Locks: []string{"b", "c"}, Choice: schema.All},
+		{Locks: []string{"pool"}, Mode: schema.Slots, Slots: 3},
 	}
 	shape := rng.IntN(len(shapes))
 	a := shapes[shape]
-	a.Owner, a.ID, a.Block = []string{"h_1_ann", "h_1_bob"}[rng.IntN(5)/4], RequestID{1, byte(n), byte(n >> 8)}, true
+	a.Owner, a.ID, a.Block = []string{"h_1_ann", "h_1_bob"}[rng.IntN(5)/4], schema.RequestID{1, byte(n), byte(n >> 8)}, true
 	words := rng.IntN(3)
 	a.Job.Reports, a.Command = true, []string{"backup", "backup", "report"}[words]
-	a.Call = Call{Name: []string{"", "", "x", "y"}[rng.IntN(4)], Digest: uint64(1 + 3*shape + words), Age: rng.Uint32N(4)}
+	a.Call = schema.Call{Name: []string{"", "", "x", "y"}[rng.IntN(4)], Digest: uint64(1 + 3*shape + words), Age: rng.Uint32N(4)}
 	a.ImpliedName = a.Call.Name == "x" && rng.IntN(3) > 0
 	return a
 }
 
 // underReservation reserves one of the request's locks, if one is free, and makes the request its guest.
-func (b *jobBench) underReservation(a Acquire) (Acquire, Pass) {
-	r := b.do(Acquire{Owner: "pipeline", ID: a.ID, Locks: a.Locks, Limit: 100 * aDay, Extras: Extras{Terms: &Terms{Reason: "test", Pass: Pass{Seal: Seal{1}}}}})
-	if r.Code == Refused {
+func (b *jobBench) underReservation(a schema.Acquire) (schema.Acquire, schema.Pass) {
+	r := b.do(schema.Acquire{Owner: "pipeline", ID: a.ID, Locks: a.Locks, Limit: 100 * aDay, Extras: schema.Extras{Terms: &schema.Terms{Reason: "test", Pass: schema.Pass{Seal: schema.Seal{1}}}}})
+	if r.Code == schema.Refused {
 		b.Fatal(r.Reason)
 	}
-	if r.Code != Granted {
-		return a, Pass{}
+	if r.Code != schema.Granted {
+		return a, schema.Pass{}
 	}
-	a.Locks, a.Terms = r.Locks, &Terms{Pass: Pass{r.Fence, Seal{1}}}
+	a.Locks, a.Terms = r.Locks, &schema.Terms{Pass: schema.Pass{Fence: r.Fence, Seal: schema.Seal{1}}}
 	return a, a.Terms.Pass
 }
 
 // stepClock sets the leader's clock forward or back. No call is on its way meanwhile.
 func (b *jobBench) stepClock(rng *rand.Rand) {
-	b.wall = 1000*aDay + []Millis{0, 50, 20_000, anHour, aDay}[rng.IntN(5)]
-	b.do(Tick{})
+	b.wall = 1000*aDay + []schema.Millis{0, 50, 20_000, anHour, aDay}[rng.IntN(5)]
+	b.do(schema.Tick{})
 	b.now += 4
 }
 
 func TestRandomHistoriesCloseOnlyTheSameJob(t *testing.T) {
 	for seed := range uint64(60) {
-		format := min(FormatCalls+seed%4, formatSameJob)
+		format := min(schema.FormatCalls+seed%4, schema.FormatSameJob)
 		rng, b, model := rand.New(rand.NewPCG(seed, 0)), newJobBench(t, format), failureModel{}
-		calls, live := map[Ask]modelCall{}, []Ask{}
+		calls, live := map[schema.Ask]modelCall{}, []schema.Ask{}
 		for step := range 400 {
-			if format >= formatSameJob && rng.IntN(10) == 0 {
+			if format >= schema.FormatSameJob && rng.IntN(10) == 0 {
 				b.stepClock(rng)
 			}
 			if len(live) <= rng.IntN(6) {
 				a := randomCall(rng, step)
 				c := modelCall{user: a.UserName(), name: a.Call.Name, program: a.Command, line: a.Call.Digest, asked: a.Locks}
-				c.implied = a.ImpliedName && format >= formatSameJob
-				hasChoice := len(a.Locks) > 1 && a.Choice == Any
-				if format >= formatSameJob && hasChoice && rng.IntN(2) == 0 {
+				c.implied = a.ImpliedName && format >= schema.FormatSameJob
+				hasChoice := len(a.Locks) > 1 && a.Choice == schema.Any
+				if format >= schema.FormatSameJob && hasChoice && rng.IntN(2) == 0 {
 					a, c.reservation = b.underReservation(a)
 				}
 				b.do(a)
-				c.began = b.now - min(b.now, Millis(a.Call.Age))
-				live = append(live, Ask{1, b.seq})
-				calls[Ask{1, b.seq}] = c
+				c.began = b.now - min(b.now, schema.Millis(a.Call.Age))
+				live = append(live, schema.Ask{Node: 1, Seq: b.seq})
+				calls[schema.Ask{Node: 1, Seq: b.seq}] = c
 				continue
 			}
 			i := rng.IntN(len(live))
@@ -136,43 +138,43 @@ func TestRandomHistoriesCloseOnlyTheSameJob(t *testing.T) {
 			live, c.ended, c.stamp = slices.Delete(live, i, i+1), b.now+1, b.wall+b.now+1
 			switch ending := rng.IntN(6); {
 			case w != nil && ending < 3:
-				b.do(Withdraw{w.Ask})
+				b.do(schema.Withdraw{Ask: w.Ask})
 			case w != nil:
 				b.do(w.Request.GiveUp(w.Ask, 0))
 				model.fail(c, c.asked)
 			case ending < 2:
-				b.do(Release{Fence: h.Fence, Exit: []Exit{Exited(3), ExitUnknown}[ending]})
+				b.do(schema.Release{Fence: h.Fence, Exit: []schema.Exit{schema.Exited(3), schema.ExitUnknown}[ending]})
 				model.fail(c, h.Locks)
 			case ending == 2 && len(c.asked) == 1: // the status comes late
-				b.do(Release{Fence: h.Fence})
-				b.do(Release{Fence: h.Fence, Owner: h.Owner, Locks: h.Locks, Exit: Exited(0)})
+				b.do(schema.Release{Fence: h.Fence})
+				b.do(schema.Release{Fence: h.Fence, Owner: h.Owner, Locks: h.Locks, Exit: schema.Exited(0)})
 				model.succeed(c)
 			default:
-				b.do(Release{Fence: h.Fence, Exit: []Exit{Exited(0), Accepted(24)}[ending%2]})
+				b.do(schema.Release{Fence: h.Fence, Exit: []schema.Exit{schema.Exited(0), schema.Accepted(24)}[ending%2]})
 				model.succeed(c)
 			}
-			if c.reservation != (Pass{}) {
-				b.do(Unreserve{Pass: c.reservation})
+			if c.reservation != (schema.Pass{}) {
+				b.do(schema.Unreserve{Pass: c.reservation})
 			}
 			if step%16 == 0 {
 				b.m = restored(t, b.m)
 			}
-			got := map[modelJob]Millis{}
+			got := map[modelJob]schema.Millis{}
 			for _, j := range b.m.AllResults() {
 				if j.Failure != nil {
 					got[modelJob{j.Lock, j.User, j.Name, j.Program, j.Call}] = j.Failure.Ended
 				}
 			}
-			if !maps.EqualFunc(got, model, func(ended Millis, f modelCall) bool { return ended == f.stamp }) {
+			if !maps.EqualFunc(got, model, func(ended schema.Millis, f modelCall) bool { return ended == f.stamp }) {
 				t.Fatalf("seed %d, step %d, after %+v:\n got %v\nwant %v", seed, step, c, got, model)
 			}
 		}
 	}
 }
 
-func callRequest(program, name string, locks ...string) Acquire {
+func callRequest(program, name string, locks ...string) schema.Acquire {
 	a := jobRequest("ann", program, locks...)
-	a.Call = Call{Name: name, Digest: 7}
+	a.Call = schema.Call{Name: name, Digest: 7}
 	return a
 }
 
@@ -191,37 +193,37 @@ func (b *jobBench) wantExpected(want ...string) {
 }
 
 func TestSuccessCountsOnlyForItsLockAndItsJob(t *testing.T) {
-	b := newJobBench(t, FormatCalls)
-	b.run(callRequest("test", "ci", "a", "b"), 0, Exited(1))
-	b.do(Acquire{Owner: "bob", Locks: []string{"a"}})
-	b.run(callRequest("test", "ci", "a", "b"), 0, Exited(0))
-	b.run(callRequest("backup", "night", "db"), 0, Exited(1))
-	b.run(callRequest("backup", "", "db"), 0, Exited(0)) // by hand
+	b := newJobBench(t, schema.FormatCalls)
+	b.run(callRequest("test", "ci", "a", "b"), 0, schema.Exited(1))
+	b.do(schema.Acquire{Owner: "bob", Locks: []string{"a"}})
+	b.run(callRequest("test", "ci", "a", "b"), 0, schema.Exited(0))
+	b.run(callRequest("backup", "night", "db"), 0, schema.Exited(1))
+	b.run(callRequest("backup", "", "db"), 0, schema.Exited(0)) // by hand
 	b.wantOpen("")
 	b.wantExpected("a:ci:false", "b:ci:true", "db:night:true")
 }
 
 func TestFailuresWithoutACallCloseAsBefore(t *testing.T) {
-	for _, mode := range []Mode{Exclusive, Shared} {
-		b := newJobBench(t, FormatResults)
-		request := func(program, former string, words uint64) Acquire {
+	for _, mode := range []schema.Mode{schema.Exclusive, schema.Shared} {
+		b := newJobBench(t, schema.FormatResults)
+		request := func(program, former string, words uint64) schema.Acquire {
 			a := callRequest(program, "night", "db")
 			a.Mode, a.Job.Digest, a.Call.Former = mode, words, crc32.ChecksumIEEE([]byte(former))
 			return a
 		}
-		b.run(request("backup", "", 5), 0, Exited(1))
-		b.run(request("import a.csv", "", 6), 0, Exited(1))
-		b.do(UseFormat{FormatCalls})
-		b.run(request("import", "import b.csv", 8), 0, Exited(0))
+		b.run(request("backup", "", 5), 0, schema.Exited(1))
+		b.run(request("import a.csv", "", 6), 0, schema.Exited(1))
+		b.do(schema.UseFormat{Format: schema.FormatCalls})
+		b.run(request("import", "import b.csv", 8), 0, schema.Exited(0))
 		b.wantOpen("db:ann:backup:1 db:ann:import a.csv:1")
-		b.run(request("import", "import a.csv", 6), 0, Exited(0))
-		b.run(request("backup", "", 5), 0, Exited(0))
+		b.run(request("import", "import a.csv", 6), 0, schema.Exited(0))
+		b.run(request("backup", "", 5), 0, schema.Exited(0))
 		b.wantOpen("")
 		b.wantExpected("db:night:true")
 	}
 }
 
-func impliedRequest(program string) Acquire {
+func impliedRequest(program string) schema.Acquire {
 	a := callRequest(program, "db", "db")
 	a.Once, a.ImpliedName, a.Call.Digest = 1, true, uint64(crc32.ChecksumIEEE([]byte(program)))
 	return a
@@ -230,24 +232,24 @@ func impliedRequest(program string) Acquire {
 func TestFailureUnderAnImpliedNameClosesOnlyByItsProgram(t *testing.T) {
 	byHand, oldClient := impliedRequest("backup"), jobRequest("ann", "backup", "db")
 	byHand.Once, byHand.ImpliedName, byHand.Call.Name, oldClient.Once = 0, false, "", 1
-	for format, open := range map[uint64]string{FormatResults: "db:ann:backup:1", FormatCalls: "db:ann::1", formatSameJob: "db:ann:backup:1"} {
-		for _, repair := range []Acquire{impliedRequest("backup"), callRequest("backup", "db", "db"), byHand, oldClient} {
+	for format, open := range map[uint64]string{schema.FormatResults: "db:ann:backup:1", schema.FormatCalls: "db:ann::1", schema.FormatSameJob: "db:ann:backup:1"} {
+		for _, repair := range []schema.Acquire{impliedRequest("backup"), callRequest("backup", "db", "db"), byHand, oldClient} {
 			b := newJobBench(t, format)
-			b.run(impliedRequest("backup"), 5, Exited(3))
-			b.do(UseFormat{formatSameJob})
-			b.run(impliedRequest("report"), 5, Exited(0))
+			b.run(impliedRequest("backup"), 5, schema.Exited(3))
+			b.do(schema.UseFormat{Format: schema.FormatSameJob})
+			b.run(impliedRequest("report"), 5, schema.Exited(0))
 			b.wantOpen(open)
-			b.run(repair, 5, Exited(0))
+			b.run(repair, 5, schema.Exited(0))
 			b.wantOpen("")
-			b.run(impliedRequest("backup"), 5, Exited(0))
+			b.run(impliedRequest("backup"), 5, schema.Exited(0))
 			b.wantExpected("db:backupdb:true", "db:reportdb:true")
 		}
 	}
 }
 
 func TestRunInTheFutureServesNoSchedule(t *testing.T) {
-	b := newJobBench(t, formatSameJob)
-	after := func(span Millis, c Command, overdue bool) {
+	b := newJobBench(t, schema.FormatSameJob)
+	after := func(span schema.Millis, c schema.Command, overdue bool) {
 		t.Helper()
 		b.now += span
 		b.do(c)
@@ -255,34 +257,34 @@ func TestRunInTheFutureServesNoSchedule(t *testing.T) {
 			t.Errorf("at %d: got %+v, want overdue: %v", b.m.unix, s, overdue)
 		}
 	}
-	dismiss := Dismiss{Selection: Selection{Lock: "db"}}
+	dismiss := schema.Dismiss{Selection: schema.Selection{Lock: "db"}}
 	for range 2 {
-		b.run(impliedRequest("backup"), anHour, Exited(0))
+		b.run(impliedRequest("backup"), anHour, schema.Exited(0))
 	}
 	after(0, dismiss, false)
 	b.wall -= 365 * aDay
-	after(3*anHour, Tick{}, true)
+	after(3*anHour, schema.Tick{}, true)
 	after(0, dismiss, false)
-	b.run(impliedRequest("backup"), 5, Exited(0))
-	after(anHour, Tick{}, false)
-	after(aDay, Tick{}, true)
+	b.run(impliedRequest("backup"), 5, schema.Exited(0))
+	after(anHour, schema.Tick{}, false)
+	after(aDay, schema.Tick{}, true)
 	dismiss.For = 2 * aDay
 	after(0, dismiss, false)
-	after(aDay, Tick{}, false)
+	after(aDay, schema.Tick{}, false)
 }
 
 func TestLostWaiterHasFailedUntilItsClientIsHeard(t *testing.T) {
 	a := callRequest("sync", "", "a")
-	a.ID, a.Turn, a.Block, a.Autounlock, a.Process = RequestID{1}, 1, true, true, Process{Host: "h", PID: 1}
-	again, lost, report, excuse := a, a.GiveUp(Ask{1, 4}, 0), a.GiveUp(Ask{}, 0), a.GiveUp(Ask{}, 0)
-	again.Turn, lost.Lost, report.Exit, excuse.Exit = 2, true, Unstarted(143), ExitNotRun
-	for _, loss := range []Command{lost, ProcessGone{Process: a.Process, Tickets: []Ticket{1}}, Forget{Origins: []Origin{a.Process.Origin()}}, NodeGone{1}} {
+	a.ID, a.Turn, a.Block, a.Autounlock, a.Process = schema.RequestID{1}, 1, true, true, schema.Process{Host: "h", PID: 1}
+	again, lost, report, excuse := a, a.GiveUp(schema.Ask{Node: 1, Seq: 4}, 0), a.GiveUp(schema.Ask{}, 0), a.GiveUp(schema.Ask{}, 0)
+	again.Turn, lost.Lost, report.Exit, excuse.Exit = 2, true, schema.Unstarted(143), schema.ExitNotRun
+	for _, loss := range []schema.Command{lost, schema.ProcessGone{Process: a.Process, Tickets: []schema.Ticket{1}}, schema.Forget{Origins: []schema.Origin{a.Process.Origin()}}, schema.NodeGone{Node: 1}} {
 		for _, c := range []struct {
-			next Command
+			next schema.Command
 			want string
-		}{{again, ""}, {Release{Owner: a.Owner, ID: a.ID, Locks: a.Locks}, ""}, {excuse, ""}, {report, "a:ann:sync:1"}} {
-			b := newJobBench(t, FormatCalls)
-			b.do(Acquire{Owner: "bob", Locks: a.Locks})
+		}{{again, ""}, {schema.Release{Owner: a.Owner, ID: a.ID, Locks: a.Locks}, ""}, {excuse, ""}, {report, "a:ann:sync:1"}} {
+			b := newJobBench(t, schema.FormatCalls)
+			b.do(schema.Acquire{Owner: "bob", Locks: a.Locks})
 			b.do(a)
 			apply(b.m, loss)
 			b.wantOpen("a:ann:sync:1")
@@ -291,73 +293,73 @@ func TestLostWaiterHasFailedUntilItsClientIsHeard(t *testing.T) {
 			b.wantOpen(c.want)
 		}
 	}
-	b := newJobBench(t, FormatCalls)
+	b := newJobBench(t, schema.FormatCalls)
 	b.do(again)
 	b.do(lost) // the old server has been slower than the client
 	b.wantOpen("")
 }
 
 func TestOnlyAnAcceptedStatusFinishesAJobThatGivesWay(t *testing.T) {
-	for exit, opens := range map[Exit]bool{Accepted(0): false, Exited(0): true} {
-		run := JobRun{Fence: 1, Cause: CauseDrained, Exit: exit, Job: Job{Reports: true, Resumes: true}}
-		if run.opens() != opens || run.Job.Judge(CauseBroken, exit) != VerdictFailed {
+	for exit, opens := range map[schema.Exit]bool{schema.Accepted(0): false, schema.Exited(0): true} {
+		run := JobRun{Fence: 1, Cause: schema.CauseDrained, Exit: exit, Job: schema.Job{Reports: true, Resumes: true}}
+		if run.opens() != opens || run.Job.Judge(schema.CauseBroken, exit) != schema.VerdictFailed {
 			t.Errorf("exit %d opens a failure: %v", exit, !opens)
 		}
 	}
 }
 
 func TestCallsAreReadBackAtTheirLimits(t *testing.T) {
-	b := newJobBench(t, FormatCalls)
-	do := func(c Command) Result {
-		p, _, err := DecodeProposal(AppendProposal(nil, Proposal{Command: c}))
+	b := newJobBench(t, schema.FormatCalls)
+	do := func(c schema.Command) schema.Result {
+		p, _, err := schema.DecodeProposal(schema.AppendProposal(nil, schema.Proposal{Command: c}))
 		r := b.do(c)
-		if err != nil || !reflect.DeepEqual(p.Command, c) || r.Code == Refused {
+		if err != nil || !reflect.DeepEqual(p.Command, c) || r.Code == schema.Refused {
 			t.Fatalf("%T: %v; %s", c, err, r.Reason)
 		}
 		return r
 	}
-	long := strings.Repeat("\xff", MaxName)
-	a := callRequest(long[:MaxProgram], long, long)
-	a.Call, a.Block = Call{long, math.MaxUint64, math.MaxUint32, math.MaxUint32}, true
-	do(Release{Fence: do(a).Fence, Exit: Accepted(255)})
+	long := strings.Repeat("\xff", schema.MaxName)
+	a := callRequest(long[:schema.MaxProgram], long, long)
+	a.Call, a.Block = schema.Call{Name: long, Digest: math.MaxUint64, Former: math.MaxUint32, Age: math.MaxUint32}, true
+	do(schema.Release{Fence: do(a).Fence, Exit: schema.Accepted(255)})
 	fence := do(a).Fence
-	c := a.GiveUp(Ask{}, math.MaxUint64)
-	c.Exit, c.Reason, c.Turn, c.Window = Unstarted(255), long[:MaxHoldReason], math.MaxUint64, math.MaxUint64
+	c := a.GiveUp(schema.Ask{}, math.MaxUint64)
+	c.Exit, c.Reason, c.Turn, c.Window = schema.Unstarted(255), long[:schema.MaxHoldReason], math.MaxUint64, math.MaxUint64
 	do(c)
 	do(c)
-	a.ID = RequestID{255}
+	a.ID = schema.RequestID{255}
 	do(a)
-	do(Dismiss{Selection: Selection{Lock: long, Job: "other"}})
+	do(schema.Dismiss{Selection: schema.Selection{Lock: long, Job: "other"}})
 	b.wantOpen(long + ":ann::2")
-	do(Dismiss{Selection: Selection{Lock: long, Job: long}, For: MaxMute})
+	do(schema.Dismiss{Selection: schema.Selection{Lock: long, Job: long}, For: schema.MaxMute})
 	b.wantOpen("")
 	if b.m.Hold(fence).Call != a.Call || b.m.Snapshot().Waits()[0].Request.Call != a.Call || b.m.Mutes()[0].Job != long {
 		t.Error("a snapshot has changed a call or a mute")
 	}
 	a.Call.Name += "x"
-	if Validate(a) == nil {
+	if schema.Validate(a) == nil {
 		t.Error("a longer name is valid")
 	}
 }
 
 func TestCallCostsAHoldNoDetail(t *testing.T) {
-	b := newJobBench(t, FormatCalls)
+	b := newJobBench(t, schema.FormatCalls)
 	b.do(callRequest("make", "", "a"))
 	b.do(callRequest("make", "b", "b"))
-	if b.m.Hold(1).Detail != b.m.Hold(2).Detail || unsafe.Sizeof(Call{}) > 32 {
-		t.Errorf("two jobs have details of their own, or a Call has grown to %d bytes", unsafe.Sizeof(Call{}))
+	if b.m.Hold(1).Detail != b.m.Hold(2).Detail || unsafe.Sizeof(schema.Call{}) > 32 {
+		t.Errorf("two jobs have details of their own, or a Call has grown to %d bytes", unsafe.Sizeof(schema.Call{}))
 	}
 }
 
 func TestJobTakesOverTheResultsUnderItsWrapper(t *testing.T) {
-	for format := uint64(FormatResults); format <= formatSameJob; format++ {
-		for _, a := range []Acquire{impliedRequest("timeout"), callRequest("timeout", "", "db"), callRequest("timeout", "night", "db")} {
+	for format := uint64(schema.FormatResults); format <= schema.FormatSameJob; format++ {
+		for _, a := range []schema.Acquire{impliedRequest("timeout"), callRequest("timeout", "", "db"), callRequest("timeout", "night", "db")} {
 			b := newJobBench(t, format)
-			b.run(a, 5, Exited(0))
-			b.run(a, 5, Exited(3))
-			b.do(UseFormat{formatSameJob})
+			b.run(a, 5, schema.Exited(0))
+			b.run(a, 5, schema.Exited(3))
+			b.do(schema.UseFormat{Format: schema.FormatSameJob})
 			a.Command, a.Call.Former = "backup", crc32.ChecksumIEEE([]byte("timeout"))
-			b.run(a, 5, Exited(0))
+			b.run(a, 5, schema.Exited(0))
 			b.wantOpen("")
 			for _, j := range restored(t, b.m).AllResults() {
 				if j.Expected != (j.Last.Program == "backup") {

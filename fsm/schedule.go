@@ -2,29 +2,29 @@ package fsm
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
 // sweepEvery limits how often the requests of a user without room make the table visit all schedules.
-const sweepEvery = Millis(1000)
+const sweepEvery = schema.Millis(1000)
 
 // scheduleBound returns the number of schedules at which the table refuses new ones.
 func (m *Machine) scheduleBound() int {
 	if m.memory == 0 {
-		return maxSchedules
+		return schema.MaxSchedules
 	}
 	return int(share.Bound(share.Schedules, m.memory))
 }
 
 // schedule makes sure that the table can remember the run of a request with Once. If there is no room,
 // it returns the reason to refuse the request.
-func (m *Machine) schedule(a *Acquire) (refusal string) {
+func (m *Machine) schedule(a *schema.Acquire) (refusal string) {
 	m.sweepForJob(a)
 	h := m.histories.get(a.Locks[0])
 	switch {
@@ -58,16 +58,16 @@ func (m *Machine) roomInShare(user string) (refusal string) {
 }
 
 func (m *Machine) roomWithoutShares() (refusal string) {
-	if m.histories.schedules() >= maxSchedules {
+	if m.histories.schedules() >= schema.MaxSchedules {
 		m.sweepSchedules()
 	}
 	switch {
-	case m.histories.schedules() < maxSchedules:
+	case m.histories.schedules() < schema.MaxSchedules:
 		return ""
-	case m.format >= FormatQueues:
-		return fmt.Sprintf("the cluster remembers %d other locks that run once, and has no room for a new name: use fewer names or shorter windows", maxSchedules)
+	case m.format >= schema.FormatQueues:
+		return fmt.Sprintf("the cluster remembers %d other locks that run once, and has no room for a new name: use fewer names or shorter windows", schema.MaxSchedules)
 	}
-	return fmt.Sprintf("%d other locks have run once within their windows, and the cluster cannot remember more: use fewer names or shorter windows", maxSchedules)
+	return fmt.Sprintf("%d other locks have run once within their windows, and the cluster cannot remember more: use fewer names or shorter windows", schema.MaxSchedules)
 }
 
 // sweepSchedules forgets all schedules that mayForget allows.
@@ -104,7 +104,7 @@ func (hs *histories) assignUsers() {
 }
 
 // neededSchedules returns the schedules that a sweep would keep, in no order. For now, see [Machine.Usage].
-func (m *Machine) neededSchedules(now Millis) []*history {
+func (m *Machine) neededSchedules(now schema.Millis) []*history {
 	at, idle := m.ago(0), max(now, m.now)-m.now
 	at.Table += idle
 	if at.Unix != 0 {
@@ -113,33 +113,7 @@ func (m *Machine) neededSchedules(now Millis) []*history {
 	return slices.DeleteFunc(m.histories.unsorted(), func(h *history) bool { return h.window == 0 || m.mayForget(h, at) })
 }
 
-// DropSchedules forgets the runs with Once of the locks that begin with Prefix, and that User was the first to
-// request with Once. One of the two may be empty. The jobs of these locks can then run again at once. The
-// schedule of a lock that is held or waited for stays. Result.Place is the number of forgotten schedules, and
-// Result.Locks has their first names.
-type DropSchedules struct {
-	User, Prefix string
-	By           string
-	DryRun       bool // only the result is made
-}
-
-func (DropSchedules) kind() byte { return kindDropSchedules }
-
-func (c *DropSchedules) fields(f *fields) {
-	f.text(&c.User, MaxOwner, "user name")
-	f.text(&c.Prefix, MaxName, "prefix")
-	f.text(&c.By, MaxOwner, "user name")
-	f.flag(&c.DryRun)
-}
-
-func (c DropSchedules) validate() error {
-	if c.User == "" && c.Prefix == "" {
-		return errors.New("give a user, a prefix, or both")
-	}
-	return cmp.Or(checkText("user name", c.User, MaxOwner), checkText("prefix", c.Prefix, MaxName), checkText("user name", c.By, MaxOwner))
-}
-
-func (m *Machine) dropSchedules(c DropSchedules) Result {
+func (m *Machine) dropSchedules(c schema.DropSchedules) schema.Result {
 	chosen := slices.DeleteFunc(m.histories.unsorted(), func(h *history) bool {
 		otherUser := c.User != "" && h.user != c.User
 		return h.window == 0 || otherUser || !strings.HasPrefix(h.name, c.Prefix) || m.locks.get(h.name) != nil
@@ -157,7 +131,7 @@ func (m *Machine) dropSchedules(c DropSchedules) Result {
 		if c.User != "" {
 			text += ", user " + c.User
 		}
-		m.notes = append(m.notes, Note{Action: "unschedule", By: c.By, Lock: c.Prefix, Prefix: c.Prefix != "", Text: text}.Shortened())
+		m.notes = append(m.notes, schema.Note{Action: "unschedule", By: c.By, Lock: c.Prefix, Prefix: c.Prefix != "", Text: text}.Shortened())
 	}
-	return Result{Place: len(chosen), Locks: locks.list}
+	return schema.Result{Place: len(chosen), Locks: locks.list}
 }

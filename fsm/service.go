@@ -5,42 +5,32 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
-
-// RunsJob reports whether the job of a hold is known to run. That is stricter than [Standing.Well], which only says
-// that its locks will not be stuck.
-func (f Finding) RunsJob() bool {
-	h := f.Hold
-	lives := f.Standing == StandingRenewed || f.Standing == StandingWatched
-	kept := h.Facts().Kept
-	goesOn := kept == "" || kept == fact.KeptIntended
-	return lives && goesOn && h.Ending == nil
-}
 
 // CouldTakeOver reports whether a waiter could get a lock, if the holders of that lock and of its own job ended now.
 // It disregards the waiters ahead of it.
-func (m *Machine) CouldTakeOver(w *Wait, lock string) bool {
+func (m *Machine) CouldTakeOver(w *schema.Wait, lock string) bool {
 	a := &w.Request
 	host := m.records.Find(a.Process.Origin())
-	if m.PassedOver(w) || host != nil && host.State == HostSilent {
+	if m.PassedOver(w) || host != nil && host.State == schema.HostSilent {
 		return false
 	}
 	available := slices.DeleteFunc(slices.Clone(m.OpenLocks(a)), func(name string) bool {
 		return m.paused(name) || name != lock && !m.hasRoomAfterOwnJob(a, name)
 	})
-	return slices.Contains(available, lock) && len(available) >= a.names()
+	return slices.Contains(available, lock) && len(available) >= requestNames(a)
 }
 
 // hasRoomAfterOwnJob reports whether a lock admits a waiter now, or its job holds as much of the lock as it needs.
-func (m *Machine) hasRoomAfterOwnJob(a *Acquire, name string) bool {
-	l, own, needed := m.locks.get(name), serviceOf(a, name), a.ShareOf(name)
+func (m *Machine) hasRoomAfterOwnJob(a *schema.Acquire, name string) bool {
+	l, own, needed := m.locks.get(name), schema.ServiceOf(a, name), a.ShareOf(name)
 	if l.admits(m.demand(a, name)) {
 		return true
 	}
 	for holder := l.holders.head; holder != nil; holder = holder.next {
 		held := holder.share()
-		if own.isJobOf(holder.claim.hold) && held.Mode == needed.Mode && held.Take >= needed.Take {
+		if own.IsJobOf(holder.claim.hold) && held.Mode == needed.Mode && held.Take >= needed.Take {
 			return true
 		}
 	}
@@ -52,10 +42,10 @@ func (m *Machine) hasRoomAfterOwnJob(a *Acquire, name string) bool {
 func ServiceLocks(view func(func(*Machine))) []string {
 	type use struct {
 		lock  string
-		fence Fence // 0 for a standby
+		fence schema.Fence // 0 for a standby
 	}
 	var piece []use
-	note := func(locks []string, fence Fence) {
+	note := func(locks []string, fence schema.Fence) {
 		for _, lock := range locks {
 			piece = append(piece, use{lock, fence})
 		}

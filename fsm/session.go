@@ -3,47 +3,50 @@ package fsm
 import (
 	"cmp"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // session is what the table knows about an incarnation: its remembered answers and its
 // waiters.
 type session struct {
-	node    Node
+	node    schema.Node
 	floor   uint64   // the highest Proposal.Floor received
 	answers []answer // sorted by seq; every seq is at or above floor
-	waits   map[Ticket]*claim
+	waits   map[schema.Ticket]*claim
 }
 
 // answer is the remembered result of a request. The result is never changed, so snapshots may
 // share it.
 type answer struct {
 	seq     uint64
-	result  *Result // nil if renewed stands for it
-	renewed *Hold   // saves the memory of a Result for a Renew
+	result  *schema.Result // nil if renewed stands for it
+	renewed *schema.Hold   // saves the memory of a Result for a Renew
 }
 
-func (a answer) value() Result {
+func (a answer) value() schema.Result {
 	if a.result == nil {
-		return a.renewed.renewalResult()
+		return renewalResult(a.renewed)
 	}
 	return *a.result
 }
 
-func (m *Machine) sessionIndex(n Incarnation) (int, bool) {
-	return slices.BinarySearchFunc(m.sessions, n, func(s *session, n Incarnation) int {
+func (m *Machine) sessionIndex(n schema.Incarnation) (int, bool) {
+	return slices.BinarySearchFunc(m.sessions, n, func(s *session, n schema.Incarnation) int {
 		return cmp.Compare(s.node.Incarnation, n)
 	})
 }
 
-func (m *Machine) session(n Incarnation) *session {
+func (m *Machine) session(n schema.Incarnation) *session {
 	if i, ok := m.sessionIndex(n); ok {
 		return m.sessions[i]
 	}
 	return nil
 }
 
-func (m *Machine) addSession(n Node) *session {
-	s := &session{node: n, waits: make(map[Ticket]*claim)}
+func (m *Machine) addSession(n schema.Node) *session {
+	s := &session{node: n, waits: make(map[schema.Ticket]*claim)}
 	m.sessions = append(m.sessions, s)
 	return s
 }
@@ -56,14 +59,14 @@ func (s *session) find(seq uint64) (int, bool) {
 	return slices.BinarySearchFunc(s.answers, seq, func(a answer, seq uint64) int { return cmp.Compare(a.seq, seq) })
 }
 
-func (s *session) answer(seq uint64) *Result {
+func (s *session) answer(seq uint64) *schema.Result {
 	if i, ok := s.find(seq); ok {
 		return new(s.answers[i].value())
 	}
 	return nil
 }
 
-func (s *session) remember(seq uint64, r Result) {
+func (s *session) remember(seq uint64, r schema.Result) {
 	r.Place = 0 // the place in the queue was correct only in the first answer
 	s.put(answer{seq: seq, result: &r})
 }
@@ -98,7 +101,7 @@ func (s *session) forget(floor uint64) {
 // Otherwise a repeated request could get Granted for a hold that has ended. There is one exception:
 // an old answer Done belongs to a Renew with Attach, and means that the hold exists. That answer
 // becomes NotHeld instead of r.
-func (m *Machine) updateAnswer(ask Ask, r Result) {
+func (m *Machine) updateAnswer(ask schema.Ask, r schema.Result) {
 	if ask.Node == 0 {
 		return
 	}
@@ -108,15 +111,15 @@ func (m *Machine) updateAnswer(ask Ask, r Result) {
 	}
 	if i, ok := s.find(ask.Seq); ok {
 		now := r
-		if was := s.answers[i].value(); was.Code == Done {
-			now = Result{Code: NotHeld, Fence: was.Fence}
+		if was := s.answers[i].value(); was.Code == schema.Done {
+			now = schema.Result{Code: schema.NotHeld, Fence: was.Fence}
 		}
 		s.answers[i] = answer{seq: ask.Seq, result: &now}
 	}
 }
 
 // amendAnswer changes the remembered answer of a request, if there is one.
-func (m *Machine) amendAnswer(ask Ask, change func(*Result)) {
+func (m *Machine) amendAnswer(ask schema.Ask, change func(*schema.Result)) {
 	if s := m.session(ask.Node); s != nil && s.answer(ask.Seq) != nil {
 		r := *s.answer(ask.Seq)
 		change(&r)
@@ -124,36 +127,36 @@ func (m *Machine) amendAnswer(ask Ask, change func(*Result)) {
 	}
 }
 
-func (m *Machine) nodeJoin(c NodeJoin) Result {
+func (m *Machine) nodeJoin(c schema.NodeJoin) schema.Result {
 	for _, s := range m.sessions {
 		if s.node.Nonce == c.Nonce {
 			if s.node.Name != c.Name {
-				return refused("a node with another name has already joined with this nonce: " + brief(s.node.Name))
+				return refused("a node with another name has already joined with this nonce: " + wire.Brief(s.node.Name))
 			}
-			return Result{Node: s.node.Incarnation}
+			return schema.Result{Node: s.node.Incarnation}
 		}
 	}
-	if len(m.sessions) >= maxSessions {
+	if len(m.sessions) >= schema.MaxSessions {
 		return refused("too many nodes have joined")
 	}
 	m.incarnation++
-	m.addSession(Node{Incarnation: m.incarnation, Name: c.Name, Nonce: c.Nonce})
-	m.nameLost(c.Name, OrderNodeGone) // an earlier node with this name has restarted, so end its orders
+	m.addSession(schema.Node{Incarnation: m.incarnation, Name: c.Name, Nonce: c.Nonce})
+	m.nameLost(c.Name, schema.OrderNodeGone) // an earlier node with this name has restarted, so end its orders
 	m.grantWaiters()
-	return Result{Node: m.incarnation}
+	return schema.Result{Node: m.incarnation}
 }
 
-func (m *Machine) nodeGone(c NodeGone) Result {
+func (m *Machine) nodeGone(c schema.NodeGone) schema.Result {
 	i, ok := m.sessionIndex(c.Node)
 	if !ok {
-		return Result{}
+		return schema.Result{}
 	}
 	s := m.sessions[i]
 	for _, cl := range s.claims() {
-		m.loseWaiter(cl, CauseNodeGone)
+		m.loseWaiter(cl, schema.CauseNodeGone)
 	}
 	m.sessions = slices.Delete(m.sessions, i, i+1)
-	m.nodeLost(s.node, OrderNodeGone)
+	m.nodeLost(s.node, schema.OrderNodeGone)
 	m.grantWaiters()
-	return Result{}
+	return schema.Result{}
 }

@@ -1,45 +1,23 @@
 package fsm
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
-// FormatShares is the first format with [SetMemory] and [DropSchedules].
-const FormatShares = 8
-
-// MaxMemory is the largest value of SetMemory.Bytes.
-const MaxMemory = 1 << 50
-
-// SetMemory says how much memory the smallest server may use. The bounds of the table follow from this number,
-// so they are the same on all replicas: see Shares in the package comment. A lower number ends no claim.
-type SetMemory struct{ Bytes uint64 }
-
-func (SetMemory) kind() byte { return kindSetMemory }
-
-func (c *SetMemory) fields(f *fields) {
-	numberField(f, &c.Bytes)
-}
-
-func (c SetMemory) validate() error {
-	if c.Bytes == 0 || c.Bytes > MaxMemory {
-		return errors.New("the memory of the servers is 0, or too large")
-	}
-	return nil
-}
-
-func (m *Machine) setMemory(c SetMemory) Result {
+func (m *Machine) setMemory(c schema.SetMemory) schema.Result {
 	if m.memory == 0 {
 		m.histories.assignUsers()
 	}
 	m.memory = int64(c.Bytes)
-	return Result{}
+	return schema.Result{}
 }
 
-// Memory returns the number of the latest [SetMemory], or 0.
+// Memory returns the number of the latest [schema.SetMemory], or 0.
 func (m *Machine) Memory() int64 { return m.memory }
 
 // These estimates of the memory that a claim takes beside its texts and slot numbers are in bytes. They decide
@@ -59,7 +37,7 @@ func namesSize(names []string, each int) (n int) {
 	return n
 }
 
-func (h *Hold) size() int64 {
+func sizeOfHold(h *schema.Hold) int64 {
 	n := holdSize + len(h.Owner) + len(h.Call.Name) + len(h.Command) + namesSize(h.Locks, heldNameSize)
 	if h.Detail != nil {
 		n += len(h.Detail.Reason) + 4*len(h.Detail.Numbers) + namesSize(h.Detail.Alternatives, 16)
@@ -67,14 +45,14 @@ func (h *Hold) size() int64 {
 	return int64(n)
 }
 
-// size is the size of the request's waiter. It includes the slots, so the hold that follows is no larger.
-func (a *Acquire) size() int64 {
+// sizeOfRequest is the size of the request's waiter. It includes the slots, so the hold that follows is no larger.
+func sizeOfRequest(a *schema.Acquire) int64 {
 	n := int64(waitSize + len(a.Owner) + len(a.Call.Name) + len(a.Command) + namesSize(a.Locks, waitNameSize) + outerSize*len(a.Inside))
 	if a.Terms != nil {
-		n += int64(len(a.Terms.Reason)) + 4*int64(min(a.Terms.Take, MaxTake))
+		n += int64(len(a.Terms.Reason)) + 4*int64(min(a.Terms.Take, schema.MaxTake))
 	}
 	for _, v := range a.Amounts {
-		n += 4 * int64(min(v.Take, MaxTake))
+		n += 4 * int64(min(v.Take, schema.MaxTake))
 	}
 	return n
 }
@@ -82,32 +60,32 @@ func (a *Acquire) size() int64 {
 // countShare adds a claim to its user's count if n is 1, and removes it if n is -1.
 func (m *Machine) countShare(c *claim, n int) {
 	if c.hold != nil {
-		m.held.Add(c.hold.UserName(), int64(n)*c.hold.size())
+		m.held.Add(c.hold.UserName(), int64(n)*sizeOfHold(c.hold))
 	} else {
-		m.waiting.Add(c.wait.Request.UserName(), int64(n)*c.wait.Request.size())
+		m.waiting.Add(c.wait.Request.UserName(), int64(n)*sizeOfRequest(&c.wait.Request))
 	}
 }
 
-// continues reports whether a request belongs to work that has begun: it comes from a running job, or from
+// continuesJob reports whether a request belongs to work that has begun: it comes from a running job, or from
 // a client that has lost its place.
-func (a *Acquire) continues() bool {
-	fromRunningJob := a.parent() != 0 || len(a.Inside) > 0
+func continuesJob(a *schema.Acquire) bool {
+	fromRunningJob := a.Parent() != 0 || len(a.Inside) > 0
 	hasLostPlace := a.Block && a.Turn > 1
 	return fromRunningJob || hasLostPlace
 }
 
 // overShare returns the reason to refuse a request that would add a claim, or "". A request that would wait also
 // needs room for its hold, because a grant is never refused.
-func (m *Machine) overShare(a *Acquire, returned bool) string {
+func (m *Machine) overShare(a *schema.Acquire, returned bool) string {
 	if m.memory == 0 {
 		return ""
 	}
-	size := a.size()
+	size := sizeOfRequest(a)
 	fits := func(counts *share.Counts, table string) bool {
 		switch bound := share.Bound(table, m.memory); {
 		case counts.Roomy(size, bound):
 			return true
-		case returned || a.continues():
+		case returned || continuesJob(a):
 			return counts.FitsReserve(a.UserName(), size, bound)
 		default:
 			return counts.Fits(a.UserName(), size, bound)
@@ -123,17 +101,17 @@ func (m *Machine) overShare(a *Acquire, returned bool) string {
 }
 
 // mayWait reports false if a request is granted at once.
-func (m *Machine) mayWait(a *Acquire) bool {
-	if a.parent() != 0 {
-		return a.divides()
+func (m *Machine) mayWait(a *schema.Acquire) bool {
+	if a.Parent() != 0 {
+		return a.Divides()
 	}
-	next := Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.Missed(), Request: *a}
+	next := schema.Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.Missed(), Request: *a}
 	m.admitOrDefer(&next)
-	return m.grantable(&next, ContactForfeit) == nil
+	return m.grantable(&next, schema.ContactForfeit) == nil
 }
 
-// Fills says how full the tables are that users share. It is empty without a [SetMemory]. For now, see [Machine.Usage].
-func (m *Machine) Fills(now Millis) []share.Fill {
+// Fills says how full the tables are that users share. It is empty without a [schema.SetMemory]. For now, see [Machine.Usage].
+func (m *Machine) Fills(now schema.Millis) []share.Fill {
 	if m.memory == 0 {
 		return nil
 	}
@@ -194,14 +172,14 @@ func (m *Machine) checkShares() error {
 }
 
 func (s *Snapshot) appendMemory(b []byte) []byte {
-	if s.format < FormatShares {
+	if s.format < schema.FormatShares {
 		return b
 	}
-	return appendUvarints(b, uint64(s.memory), uint64(s.nextSweep))
+	return wire.AppendUvarints(b, uint64(s.memory), uint64(s.nextSweep))
 }
 
-func (r *reader) memory(m *Machine) {
-	if m.format >= FormatShares {
-		m.memory, m.histories.nextSweep = int64(r.upTo(MaxMemory, "memory")), r.millis()
+func readMemory(r *wire.Reader, m *Machine) {
+	if m.format >= schema.FormatShares {
+		m.memory, m.histories.nextSweep = int64(r.UpTo(schema.MaxMemory, "memory")), schema.ReadMillis(r)
 	}
 }

@@ -5,13 +5,15 @@ import (
 	"math/rand"
 	"slices"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Jobs that share two pools and a few whole locks end or fail over. Each is granted in the end, as in the twin.
 func TestStandbysMatchTheModelAndNobodyStarves(t *testing.T) {
-	grants := func(events []Event) (owners []string) {
+	grants := func(events []schema.Event) (owners []string) {
 		for _, e := range events {
-			if e.Kind == EventGranted {
+			if e.Kind == schema.EventGranted {
 				owners = append(owners, e.Owner)
 			}
 		}
@@ -21,7 +23,7 @@ func TestStandbysMatchTheModelAndNobodyStarves(t *testing.T) {
 	for seed := range int64(30) {
 		rng, m, simple := rand.New(rand.NewSource(seed)), New(), newTwin()
 		m.format, simple.format = formatStandbys, formatStandbys
-		apply := func(e Entry) {
+		apply := func(e schema.Entry) {
 			got, want := grants(m.Apply(e).Events), grants(simple.apply(e).Events)
 			mustCheck(t, m)
 			if !slices.Equal(got, want) {
@@ -29,16 +31,16 @@ func TestStandbysMatchTheModelAndNobodyStarves(t *testing.T) {
 			}
 		}
 		for i := range 16 {
-			a := Acquire{Owner: fmt.Sprint(i), Choice: All, Block: true}
-			a.Failover = Millis(10_000 + 1000*rng.Intn(20))
+			a := schema.Acquire{Owner: fmt.Sprint(i), Choice: schema.All, Block: true}
+			a.Failover = schema.Millis(10_000 + 1000*rng.Intn(20))
 			for _, pool := range rng.Perm(2)[:1+rng.Intn(4)/3] {
 				a.Locks = append(a.Locks, fmt.Sprint("pool", pool))
-				a.Amounts = append(a.Amounts, Amount{Take: uint32(1 + rng.Intn(2)), Count: uint32(5 + rng.Intn(2))})
+				a.Amounts = append(a.Amounts, schema.Amount{Take: uint32(1 + rng.Intn(2)), Count: uint32(5 + rng.Intn(2))})
 			}
 			for _, job := range rng.Perm(4)[:rng.Intn(3)] {
-				a.Locks, a.Amounts = append(a.Locks, fmt.Sprint("job", job)), append(a.Amounts, Amount{})
+				a.Locks, a.Amounts = append(a.Locks, fmt.Sprint("job", job)), append(a.Amounts, schema.Amount{})
 			}
-			apply(Entry{Proposals: []Proposal{{Command: a}}})
+			apply(schema.Entry{Proposals: []schema.Proposal{{Command: a}}})
 			if m.StandsBy(&a, a.Locks[0]) && m.Counts().Waits > 0 {
 				standbys++
 			}
@@ -49,10 +51,10 @@ func TestStandbysMatchTheModelAndNobodyStarves(t *testing.T) {
 			case step > 1000 || len(m.holds.claims) == 0:
 				t.Fatalf("seed %d: %d waiters starve", seed, m.Counts().Waits)
 			case due && rng.Intn(4) != 0:
-				apply(Entry{Now: next})
+				apply(schema.Entry{Now: next})
 			default:
 				h := m.holds.claims[rng.Intn(len(m.holds.claims))].hold
-				apply(Entry{Now: m.Now(), Proposals: []Proposal{{Command: Release{Owner: h.Owner, Locks: h.Locks}}}})
+				apply(schema.Entry{Now: m.Now(), Proposals: []schema.Proposal{{Command: schema.Release{Owner: h.Owner, Locks: h.Locks}}}})
 			}
 		}
 	}

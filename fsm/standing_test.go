@@ -6,12 +6,12 @@ import (
 	"go/parser"
 	"go/token"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
@@ -21,115 +21,115 @@ const (
 )
 
 // traits turn the watched hold of a running job into a sample.
-var traits = map[string]func(h *Hold, host *Host){
-	"library":     func(h *Hold, _ *Host) { h.Command = "" },
-	"named":       func(h *Hold, _ *Host) { h.Call.Name = "nightly" },
-	"scheduled":   func(h *Hold, _ *Host) { h.Run = new(Start) },
-	"reports":     func(h *Hold, _ *Host) { h.Detail.Job.Reports = true },
-	"loose":       func(h *Hold, _ *Host) { h.Autounlock = false },
-	"no-pid":      func(h *Hold, _ *Host) { h.Process.PID = 0 },
-	"limit":       func(h *Hold, _ *Host) { h.Limit = 2 * afterAll },
-	"lease":       func(h *Hold, _ *Host) { h.Lease = sampleFailover },
-	"failover":    func(h *Hold, _ *Host) { h.Failover = sampleFailover },
-	"pinned":      func(h *Hold, _ *Host) { h.Failover, h.Pin.Pinned = sampleFailover, true },
-	"patient":     func(h *Hold, _ *Host) { h.Failover = 2 * afterAll },
-	"renewed":     func(h *Hold, _ *Host) { h.Renewed = afterAll },
-	"tied":        func(h *Hold, _ *Host) { h.Detail.Tied = true },
-	"hung-up":     func(h *Hold, _ *Host) { h.setReturnBy(2 * afterAll) },
-	"outlived":    func(h *Hold, _ *Host) { h.Ending.Wary, h.Ending.Outlived = true, true },
-	"orphaned":    func(h *Hold, _ *Host) { h.setOrphaned(new(Millis(0))) },
-	"unsure":      func(h *Hold, _ *Host) { h.setUnsure("cannot tell") },
-	"stranded":    func(h *Hold, _ *Host) { h.strand(0) },
-	"child":       func(h *Hold, _ *Host) { h.setChild(true) },
-	"leftovers":   func(h *Hold, _ *Host) { h.setKeptBy("flash (7)") },
-	"cut-short":   func(h *Hold, _ *Host) { h.setKept(fact.KeptCutShort, "flash (7)"); h.noteCutShort(0) },
-	"writes":      func(h *Hold, _ *Host) { h.setKept(fact.KeptWrites, "the filer") },
-	"suspended":   func(h *Hold, _ *Host) { h.Suspended = new(Suspension) },
-	"reserved":    func(h *Hold, _ *Host) { h.Detail.Reserved = true },
-	"awaited":     func(h *Hold, _ *Host) { h.Detail.Awaited = true },
-	"guest":       func(h *Hold, _ *Host) { h.Detail.Pass = Pass{Fence: 1, Seal: Seal{1}} },
-	"new-contact": func(h *Hold, _ *Host) { h.Contact = contacts },
-	"new-state":   func(_ *Hold, host *Host) { host.State = 99 },
+var traits = map[string]func(h *schema.Hold, host *schema.Host){
+	"library":     func(h *schema.Hold, _ *schema.Host) { h.Command = "" },
+	"named":       func(h *schema.Hold, _ *schema.Host) { h.Call.Name = "nightly" },
+	"scheduled":   func(h *schema.Hold, _ *schema.Host) { h.Run = new(schema.Start) },
+	"reports":     func(h *schema.Hold, _ *schema.Host) { h.Detail.Job.Reports = true },
+	"loose":       func(h *schema.Hold, _ *schema.Host) { h.Autounlock = false },
+	"no-pid":      func(h *schema.Hold, _ *schema.Host) { h.Process.PID = 0 },
+	"limit":       func(h *schema.Hold, _ *schema.Host) { h.Limit = 2 * afterAll },
+	"lease":       func(h *schema.Hold, _ *schema.Host) { h.Lease = sampleFailover },
+	"failover":    func(h *schema.Hold, _ *schema.Host) { h.Failover = sampleFailover },
+	"pinned":      func(h *schema.Hold, _ *schema.Host) { h.Failover, h.Pin.Pinned = sampleFailover, true },
+	"patient":     func(h *schema.Hold, _ *schema.Host) { h.Failover = 2 * afterAll },
+	"renewed":     func(h *schema.Hold, _ *schema.Host) { h.Renewed = afterAll },
+	"tied":        func(h *schema.Hold, _ *schema.Host) { h.Detail.Tied = true },
+	"hung-up":     func(h *schema.Hold, _ *schema.Host) { setReturnBy(h, 2*afterAll) },
+	"outlived":    func(h *schema.Hold, _ *schema.Host) { h.Ending.Wary, h.Ending.Outlived = true, true },
+	"orphaned":    func(h *schema.Hold, _ *schema.Host) { h.SetOrphaned(new(schema.Millis(0))) },
+	"unsure":      func(h *schema.Hold, _ *schema.Host) { setUnsure(h, "cannot tell") },
+	"stranded":    func(h *schema.Hold, _ *schema.Host) { strand(h, 0) },
+	"child":       func(h *schema.Hold, _ *schema.Host) { setChild(h, true) },
+	"leftovers":   func(h *schema.Hold, _ *schema.Host) { h.SetKeptBy("flash (7)") },
+	"cut-short":   func(h *schema.Hold, _ *schema.Host) { setKept(h, fact.KeptCutShort, "flash (7)"); h.NoteCutShort(0) },
+	"writes":      func(h *schema.Hold, _ *schema.Host) { setKept(h, fact.KeptWrites, "the filer") },
+	"suspended":   func(h *schema.Hold, _ *schema.Host) { h.Suspended = new(schema.Suspension) },
+	"reserved":    func(h *schema.Hold, _ *schema.Host) { h.Detail.Reserved = true },
+	"awaited":     func(h *schema.Hold, _ *schema.Host) { h.Detail.Awaited = true },
+	"guest":       func(h *schema.Hold, _ *schema.Host) { h.Detail.Pass = schema.Pass{Fence: 1, Seal: schema.Seal{1}} },
+	"new-contact": func(h *schema.Hold, _ *schema.Host) { h.Contact = schema.Contacts },
+	"new-state":   func(_ *schema.Hold, host *schema.Host) { host.State = 99 },
 }
 
 // samples name their traits, a HostState, a Contact and the Cause of an ending. Their time is 0 or afterAll.
 var samples = []struct {
 	traits       string
-	first, later Standing
+	first, later schema.Standing
 }{
-	{"HostConnected", StandingWatched, StandingWatched},
-	{"HostPolled", StandingWatched, StandingWatched},
-	{"HostUnwatched", StandingUnproven, StandingUnproven},
-	{"HostUnwatched tied", StandingWatched, StandingWatched},
-	{"HostUnwatched limit", StandingUnproven, StandingUnproven},
-	{"HostUnwatched child", StandingUnconfirmed, StandingUnconfirmed},
-	{"HostUnwatched child tied", StandingWatched, StandingWatched},
-	{"HostUnwatched pinned", StandingRenewed, StandingUnconfirmed},
-	{"HostUnwatched pinned renewed", StandingRenewed, StandingRenewed},
-	{"HostUnwatched lease", StandingRenewed, StandingRenewed},
-	{"HostSilent", StandingSilent, StandingSilent},
-	{"HostSilent library tied", StandingSilent, StandingSilent},
-	{"HostSilent pinned", StandingSilent, StandingSilent},
-	{"HostSilent failover", StandingFailingOver, StandingOverdue},
-	{"HostSilent failover library", StandingFailingOver, StandingFailingOver},
-	{"HostSilent failover library named", StandingFailingOver, StandingOverdue},
-	{"HostSilent failover library scheduled", StandingFailingOver, StandingOverdue},
-	{"HostSilent failover library reports", StandingFailingOver, StandingOverdue},
-	{"HostSilent reserved", StandingReserved, StandingReserved},
-	{"new-state", StandingSilent, StandingSilent},
+	{"HostConnected", schema.StandingWatched, schema.StandingWatched},
+	{"HostPolled", schema.StandingWatched, schema.StandingWatched},
+	{"HostUnwatched", schema.StandingUnproven, schema.StandingUnproven},
+	{"HostUnwatched tied", schema.StandingWatched, schema.StandingWatched},
+	{"HostUnwatched limit", schema.StandingUnproven, schema.StandingUnproven},
+	{"HostUnwatched child", schema.StandingUnconfirmed, schema.StandingUnconfirmed},
+	{"HostUnwatched child tied", schema.StandingWatched, schema.StandingWatched},
+	{"HostUnwatched pinned", schema.StandingRenewed, schema.StandingUnconfirmed},
+	{"HostUnwatched pinned renewed", schema.StandingRenewed, schema.StandingRenewed},
+	{"HostUnwatched lease", schema.StandingRenewed, schema.StandingRenewed},
+	{"HostSilent", schema.StandingSilent, schema.StandingSilent},
+	{"HostSilent library tied", schema.StandingSilent, schema.StandingSilent},
+	{"HostSilent pinned", schema.StandingSilent, schema.StandingSilent},
+	{"HostSilent failover", schema.StandingFailingOver, schema.StandingOverdue},
+	{"HostSilent failover library", schema.StandingFailingOver, schema.StandingFailingOver},
+	{"HostSilent failover library named", schema.StandingFailingOver, schema.StandingOverdue},
+	{"HostSilent failover library scheduled", schema.StandingFailingOver, schema.StandingOverdue},
+	{"HostSilent failover library reports", schema.StandingFailingOver, schema.StandingOverdue},
+	{"HostSilent reserved", schema.StandingReserved, schema.StandingReserved},
+	{"new-state", schema.StandingSilent, schema.StandingSilent},
 
-	{"failover ContactFresh", StandingRenewed, StandingRenewed},
-	{"failover ContactWatched", StandingStopped, StandingStopped},
-	{"failover ContactLate", StandingFailingOver, StandingOverdue},
-	{"failover ContactUnwanted", StandingFailingOver, StandingOverdue},
-	{"failover ContactWanted", StandingFailingOver, StandingOverdue},
-	{"failover ContactForfeit", StandingFailingOver, StandingOverdue},
-	{"failover library new-contact", StandingOverdue, StandingOverdue},
+	{"failover ContactFresh", schema.StandingRenewed, schema.StandingRenewed},
+	{"failover ContactWatched", schema.StandingStopped, schema.StandingStopped},
+	{"failover ContactLate", schema.StandingFailingOver, schema.StandingOverdue},
+	{"failover ContactUnwanted", schema.StandingFailingOver, schema.StandingOverdue},
+	{"failover ContactWanted", schema.StandingFailingOver, schema.StandingOverdue},
+	{"failover ContactForfeit", schema.StandingFailingOver, schema.StandingOverdue},
+	{"failover library new-contact", schema.StandingOverdue, schema.StandingOverdue},
 
-	{"loose", StandingUnproven, StandingUnproven},
-	{"no-pid", StandingUnproven, StandingUnproven},
-	{"loose limit", StandingLimited, StandingLimited},
-	{"loose pinned", StandingRenewed, StandingUnconfirmed},
-	{"pinned", StandingWatched, StandingWatched},
-	{"leftovers", StandingWatched, StandingWatched},
-	{"cut-short", StandingWatched, StandingCutShort},
-	{"cut-short failover", StandingRenewed, StandingCutShort},
-	{"cut-short HostUnwatched", StandingUnproven, StandingCutShort},
-	{"cut-short HostSilent", StandingSilent, StandingSilent},
-	{"cut-short CauseBroken", StandingEnding, StandingLate},
-	{"writes", StandingFlushing, StandingFlushing},
-	{"writes pinned", StandingRenewed, StandingUnconfirmed},
-	{"writes pinned renewed", StandingRenewed, StandingRenewed},
-	{"hung-up HostUnwatched", StandingEnding, StandingEnding},
-	{"hung-up HostSilent library named", StandingEnding, StandingEnding},
-	{"hung-up failover ContactLate", StandingEnding, StandingEnding},
-	{"orphaned HostSilent", StandingEnding, StandingEnding},
-	{"orphaned", StandingEnding, StandingEnding},
-	{"unsure", StandingUnsure, StandingUnsure},
-	{"unsure failover", StandingFailingOver, StandingFailingOver},
-	{"failover stranded", StandingStranded, StandingStranded},
-	{"lease stranded", StandingFailingOver, StandingFailingOver},
-	{"suspended", StandingSuspended, StandingSuspended},
+	{"loose", schema.StandingUnproven, schema.StandingUnproven},
+	{"no-pid", schema.StandingUnproven, schema.StandingUnproven},
+	{"loose limit", schema.StandingLimited, schema.StandingLimited},
+	{"loose pinned", schema.StandingRenewed, schema.StandingUnconfirmed},
+	{"pinned", schema.StandingWatched, schema.StandingWatched},
+	{"leftovers", schema.StandingWatched, schema.StandingWatched},
+	{"cut-short", schema.StandingWatched, schema.StandingCutShort},
+	{"cut-short failover", schema.StandingRenewed, schema.StandingCutShort},
+	{"cut-short HostUnwatched", schema.StandingUnproven, schema.StandingCutShort},
+	{"cut-short HostSilent", schema.StandingSilent, schema.StandingSilent},
+	{"cut-short CauseBroken", schema.StandingEnding, schema.StandingLate},
+	{"writes", schema.StandingFlushing, schema.StandingFlushing},
+	{"writes pinned", schema.StandingRenewed, schema.StandingUnconfirmed},
+	{"writes pinned renewed", schema.StandingRenewed, schema.StandingRenewed},
+	{"hung-up HostUnwatched", schema.StandingEnding, schema.StandingEnding},
+	{"hung-up HostSilent library named", schema.StandingEnding, schema.StandingEnding},
+	{"hung-up failover ContactLate", schema.StandingEnding, schema.StandingEnding},
+	{"orphaned HostSilent", schema.StandingEnding, schema.StandingEnding},
+	{"orphaned", schema.StandingEnding, schema.StandingEnding},
+	{"unsure", schema.StandingUnsure, schema.StandingUnsure},
+	{"unsure failover", schema.StandingFailingOver, schema.StandingFailingOver},
+	{"failover stranded", schema.StandingStranded, schema.StandingStranded},
+	{"lease stranded", schema.StandingFailingOver, schema.StandingFailingOver},
+	{"suspended", schema.StandingSuspended, schema.StandingSuspended},
 
-	{"CauseBroken", StandingEnding, StandingLate},
-	{"CauseBroken HostSilent", StandingEnding, StandingLate},
-	{"CauseBroken outlived", StandingWatched, StandingLate},
-	{"CauseBroken outlived HostSilent", StandingSilent, StandingLate},
-	{"CauseBroken awaited guest", StandingWatched, StandingLate},
-	{"CauseLimit", StandingEnding, StandingLate},
-	{"CauseLimit HostSilent failover patient", StandingEnding, StandingEnding},
-	{"CauseLimit HostSilent pinned patient", StandingEnding, StandingLate},
-	{"CauseLimit reserved", StandingReserved, StandingReserved},
-	{"CauseUnreserved", StandingEnding, StandingLate},
-	{"CauseReplaced failover renewed", StandingEnding, StandingLate},
-	{"CauseReplaced awaited", StandingWatched, StandingLate},
-	{"CauseReplaced awaited stranded", StandingStranded, StandingLate},
-	{"CauseDrained", StandingWatched, StandingWatched},
-	{"CauseDrained writes pinned renewed", StandingRenewed, StandingRenewed},
-	{"CauseDrained HostUnwatched", StandingUnproven, StandingUnconfirmed},
-	{"CausePreempted loose", StandingUnproven, StandingUnconfirmed},
-	{"CauseDrained HostSilent", StandingSilent, StandingSilent},
-	{"CausePreempted leftovers", StandingWatched, StandingLate},
+	{"CauseBroken", schema.StandingEnding, schema.StandingLate},
+	{"CauseBroken HostSilent", schema.StandingEnding, schema.StandingLate},
+	{"CauseBroken outlived", schema.StandingWatched, schema.StandingLate},
+	{"CauseBroken outlived HostSilent", schema.StandingSilent, schema.StandingLate},
+	{"CauseBroken awaited guest", schema.StandingWatched, schema.StandingLate},
+	{"CauseLimit", schema.StandingEnding, schema.StandingLate},
+	{"CauseLimit HostSilent failover patient", schema.StandingEnding, schema.StandingEnding},
+	{"CauseLimit HostSilent pinned patient", schema.StandingEnding, schema.StandingLate},
+	{"CauseLimit reserved", schema.StandingReserved, schema.StandingReserved},
+	{"CauseUnreserved", schema.StandingEnding, schema.StandingLate},
+	{"CauseReplaced failover renewed", schema.StandingEnding, schema.StandingLate},
+	{"CauseReplaced awaited", schema.StandingWatched, schema.StandingLate},
+	{"CauseReplaced awaited stranded", schema.StandingStranded, schema.StandingLate},
+	{"CauseDrained", schema.StandingWatched, schema.StandingWatched},
+	{"CauseDrained writes pinned renewed", schema.StandingRenewed, schema.StandingRenewed},
+	{"CauseDrained HostUnwatched", schema.StandingUnproven, schema.StandingUnconfirmed},
+	{"CausePreempted loose", schema.StandingUnproven, schema.StandingUnconfirmed},
+	{"CauseDrained HostSilent", schema.StandingSilent, schema.StandingSilent},
+	{"CausePreempted leftovers", schema.StandingWatched, schema.StandingLate},
 }
 
 // endsAtOnce has the causes that only a lingering hold can be ending with. Its guests are judged in its place.
@@ -138,7 +138,7 @@ const endsAtOnce = "CauseNone CauseOwner CauseLease CauseProcessGone CauseUndeli
 
 // constantsOf lists the constants of an enumeration from the source, in the order of their values.
 func constantsOf(t *testing.T, typeName string) (names []string) {
-	files, _ := filepath.Glob("[^.]*.go")
+	files, _ := filepath.Glob("schema/[^.]*.go")
 	for _, name := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
 		if err != nil {
@@ -169,24 +169,24 @@ func constantsOf(t *testing.T, typeName string) (names []string) {
 
 func TestStandingsOfHolds(t *testing.T) {
 	states, contactNames, causes := constantsOf(t, "HostState"), constantsOf(t, "Contact"), constantsOf(t, "Cause")
-	used, reached := strings.Fields(endsAtOnce), make(map[Standing]bool)
+	used, reached := strings.Fields(endsAtOnce), make(map[schema.Standing]bool)
 	for _, c := range samples {
-		h := &Hold{Process: Process{Host: "h", PID: 1}, Autounlock: true, Command: "work", Notice: sampleNotice, Detail: new(Detail)}
-		host := &Host{Origin: h.Process.Origin()}
+		h := &schema.Hold{Process: schema.Process{Host: "h", PID: 1}, Autounlock: true, Command: "work", Notice: sampleNotice, Detail: new(schema.Detail)}
+		host := &schema.Host{Origin: h.Process.Origin()}
 		for name := range strings.FieldsSeq(c.traits) {
 			used = append(used, name)
 			switch {
 			case slices.Contains(states, name):
-				host.State = HostState(slices.Index(states, name))
+				host.State = schema.HostState(slices.Index(states, name))
 			case slices.Contains(contactNames, name):
-				h.Contact = Contact(slices.Index(contactNames, name))
+				h.Contact = schema.Contact(slices.Index(contactNames, name))
 			case slices.Contains(causes, name):
-				h.Ending = &Ending{Cause: Cause(slices.Index(causes, name))}
+				h.Ending = &schema.Ending{Cause: schema.Cause(slices.Index(causes, name))}
 			default:
 				traits[name](h, host)
 			}
 		}
-		first, later := h.Standing(Hosts{host}, 0), h.Standing(Hosts{host}, afterAll)
+		first, later := h.Standing(schema.Hosts{host}, 0), h.Standing(schema.Hosts{host}, afterAll)
 		if first != c.first || later != c.later {
 			t.Errorf("%s: got %v and later %v, want %v and %v", c.traits, first, later, c.first, c.later)
 		}
@@ -197,47 +197,9 @@ func TestStandingsOfHolds(t *testing.T) {
 			t.Errorf("decide in Hold.Standing whether a hold with %s is fine, and add a sample", name)
 		}
 	}
-	for s := range Standing(len(constantsOf(t, "Standing"))) {
+	for s := range schema.Standing(len(constantsOf(t, "Standing"))) {
 		if !reached[s] || s.String() == "unknown" {
 			t.Errorf("standing %d has no sample, or no word", s)
-		}
-	}
-}
-
-func TestEachFieldOfAHoldIsClassified(t *testing.T) {
-	for typ, fields := range map[reflect.Type]struct{ judged, irrelevant string }{
-		reflect.TypeFor[Hold](): {
-			"Limit Lease Granted Renewed Process Contact Autounlock Suspended Run Notice Ending trouble Failover Pin Command Detail Call",
-			"Fence Ask Owner ID Locks Slots Mode Attached Resumed Began Waited",
-		},
-		reflect.TypeFor[Detail](): {
-			"Pass Reserved Guests Awaited ReturnBy Unsure Tied Child Stranded Job",
-			"Numbers Reason Replace Part Exit Amounts Takes HadTies ImpliedName Anchors Continues Repeats Outside OutsideTurn " +
-				"SavedFailover SavedNotice OwnSeal User proof PreemptAfter Priority Movable Ripe MayStay StartedOver Alternatives Checkpoint CheckpointTurn " +
-				"Warning WarningTurn WarningKind Intruder", // the list of jobs has these as warnings
-		},
-		reflect.TypeFor[trouble]():    {"orphaned keptBy stated restDue", "due pinnedBy goneAt attachSent"}, // goneAt comes with Unsure
-		reflect.TypeFor[Ending]():     {"Cause At Outlived", "By Wary"},
-		reflect.TypeFor[Pin]():        {"Pinned", "Turn"},
-		reflect.TypeFor[Suspension](): {"", "By At Context ContextID Job Ended"},
-		reflect.TypeFor[Host]():       {"Origin State", "Heard Note Node Alias Below Computer Cloned"},
-	} {
-		listed := strings.Fields(fields.judged + " " + fields.irrelevant)
-		for field := range typ.Fields() {
-			if !slices.Contains(listed, field.Name) {
-				t.Errorf("can %s.%s keep a lock whose job is over? If so, judge it in Hold.Standing, and add a sample. Then list it here", typ.Name(), field.Name)
-			}
-		}
-	}
-}
-
-func TestOnlyListedStandingsNeedNobody(t *testing.T) {
-	for s := range Standing(standings + 1) {
-		well := slices.Contains([]Standing{StandingWatched, StandingRenewed, StandingReserved, StandingEnding, StandingFailingOver}, s)
-		fine := well || s == StandingUnproven || s == StandingLimited
-		mayBeIntended := s == StandingStopped || s == StandingFlushing
-		if s.Well() != well || s.NeedsPerson(true) == fine || s.NeedsPerson(false) == (fine || mayBeIntended) {
-			t.Errorf("%v: well is %v; it needs a person: %v, and with a waiter: %v", s, s.Well(), s.NeedsPerson(false), s.NeedsPerson(true))
 		}
 	}
 }
@@ -245,17 +207,17 @@ func TestOnlyListedStandingsNeedNobody(t *testing.T) {
 // tableToReview has n holds. Nothing watches those for which loose is true.
 func tableToReview(n int, loose func(i int) bool) *Machine {
 	m := New()
-	m.format = LatestFormat
+	m.format = schema.LatestFormat
 	for i := range n {
-		p := Process{Host: fmt.Sprint("host", i%1000), PID: int32(i + 1)}
-		apply(m, Acquire{Owner: "ann", Locks: []string{fmt.Sprint("lock", i)}, Process: p, Autounlock: !loose(i)})
+		p := schema.Process{Host: fmt.Sprint("host", i%1000), PID: int32(i + 1)}
+		apply(m, schema.Acquire{Owner: "ann", Locks: []string{fmt.Sprint("lock", i)}, Process: p, Autounlock: !loose(i)})
 	}
 	return m
 }
 
 // reviewAll returns all holds that are not well.
-func reviewAll(view func(func(*Machine)), now Millis) []Finding {
-	return review(view, now, func(*Hold, Standing, Hosts) bool { return true })
+func reviewAll(view func(func(*Machine)), now schema.Millis) []schema.Finding {
+	return review(view, now, func(*schema.Hold, schema.Standing, schema.Hosts) bool { return true })
 }
 
 func TestReviewReadsShortPieces(t *testing.T) {
@@ -279,8 +241,8 @@ func TestReviewReadsShortPieces(t *testing.T) {
 func TestReviewMissesNoHoldWhileOthersComeAndGo(t *testing.T) {
 	const n = 8 * reviewPiece
 	m := tableToReview(n, func(i int) bool { return i%2 == 1 })
-	var want []Fence
-	var others []*Hold
+	var want []schema.Fence
+	var others []*schema.Hold
 	for _, h := range m.Snapshot().Holds() {
 		if h.Standing(m.records, m.now).Well() {
 			others = append(others, h)
@@ -289,13 +251,13 @@ func TestReviewMissesNoHoldWhileOthersComeAndGo(t *testing.T) {
 		}
 	}
 	slices.Sort(want)
-	var got []Fence
+	var got []schema.Fence
 	for _, f := range reviewAll(func(f func(*Machine)) {
 		f(m)
 		for _, h := range others[:100] {
-			apply(m, Release{Fence: h.Fence})
+			apply(m, schema.Release{Fence: h.Fence})
 		}
-		apply(m, Acquire{Owner: "bob", Locks: others[0].Locks, Process: others[0].Process, Autounlock: true})
+		apply(m, schema.Acquire{Owner: "bob", Locks: others[0].Locks, Process: others[0].Process, Autounlock: true})
 		others = others[100:]
 	}, 0) {
 		got = append(got, f.Hold.Fence)
@@ -307,11 +269,11 @@ func TestReviewMissesNoHoldWhileOthersComeAndGo(t *testing.T) {
 
 // A grant waits for at most one piece.
 func BenchmarkReview(b *testing.B) {
-	for _, state := range []HostState{HostConnected, HostSilent} {
+	for _, state := range []schema.HostState{schema.HostConnected, schema.HostSilent} {
 		b.Run(state.String(), func(b *testing.B) {
 			m := tableToReview(100_000, func(int) bool { return false })
 			for _, u := range m.Origins() {
-				apply(m, NoteHosts{Set: []Host{{Origin: u.Origin, State: state}}})
+				apply(m, schema.NoteHosts{Set: []schema.Host{{Origin: u.Origin, State: state}}})
 			}
 			var held time.Duration
 			pieces := 0

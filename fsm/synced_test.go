@@ -1,54 +1,58 @@
 package fsm
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 func TestOnlyASyncAfterAProvenEndFreesALock(t *testing.T) {
 	const owner, grace = "pod_1_ann", 1000
-	gone, good := NoteGone{Ask{1, 1}, grace}, Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: "b/8"}
+	gone, good := schema.NoteGone{Ask: schema.Ask{Node: 1, Seq: 1}, Grace: grace}, schema.Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: "b/8"}
 	for name, c := range map[string]struct {
-		before []Command
-		at     Millis
-		report Synced
-		want   Code
+		before []schema.Command
+		at     schema.Millis
+		report schema.Synced
+		want   schema.Code
 	}{
-		"another container of the host": {[]Command{gone, NoteGone{gone.Ask, 2 * grace}}, grace + 1, good, Done},
-		"no proof":                      {nil, grace + 1, Synced{1, 0, "ann", "b/8"}, NotHeld},
-		"during the grace":              {[]Command{gone}, grace, good, NotHeld},
-		"the holder has renewed":        {[]Command{gone, Renew{Owner: owner, Fence: 1}}, grace + 1, good, NotHeld},
-		"the hold has moved":            {[]Command{gone, Move{owner, 1, Process{Host: "pod", PID: 2, Boot: "b/7"}}}, grace + 1, good, NotHeld},
-		"a sync from before its return": {[]Command{gone, Renew{Owner: owner, Fence: 1}, NoteGone{gone.Ask, 2 * grace}}, 3 * grace, good, NotHeld},
-		"another user":                  {[]Command{gone}, grace + 1, Synced{1, grace, "bob", "b/8"}, Refused},
-		"another kernel":                {[]Command{gone}, grace + 1, Synced{1, grace, "ann", "c/7"}, Refused},
-		"an unknown kernel":             {[]Command{gone}, grace + 1, Synced{1, grace, "ann", ""}, Refused},
+		"another container of the host": {[]schema.Command{gone, schema.NoteGone{Ask: gone.Ask, Grace: 2 * grace}}, grace + 1, good, schema.Done},
+		"no proof":                      {nil, grace + 1, schema.Synced{Fence: 1, GoneAt: 0, User: "ann", Boot: "b/8"}, schema.NotHeld},
+		"during the grace":              {[]schema.Command{gone}, grace, good, schema.NotHeld},
+		"the holder has renewed":        {[]schema.Command{gone, schema.Renew{Owner: owner, Fence: 1}}, grace + 1, good, schema.NotHeld},
+		"the hold has moved":            {[]schema.Command{gone, schema.Move{Owner: owner, Fence: 1, Process: schema.Process{Host: "pod", PID: 2, Boot: "b/7"}}}, grace + 1, good, schema.NotHeld},
+		"a sync from before its return": {[]schema.Command{gone, schema.Renew{Owner: owner, Fence: 1}, schema.NoteGone{Ask: gone.Ask, Grace: 2 * grace}}, 3 * grace, good, schema.NotHeld},
+		"another user":                  {[]schema.Command{gone}, grace + 1, schema.Synced{Fence: 1, GoneAt: grace, User: "bob", Boot: "b/8"}, schema.Refused},
+		"another kernel":                {[]schema.Command{gone}, grace + 1, schema.Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: "c/7"}, schema.Refused},
+		"an unknown kernel":             {[]schema.Command{gone}, grace + 1, schema.Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: ""}, schema.Refused},
 	} {
-		m := writerTable(t, FormatSynced, c.before...)
+		m := writerTable(t, schema.FormatSynced, c.before...)
 		m.now = c.at
-		got := m.execute(Ask{}, c.report)
-		if got.Code != c.want || (m.Hold(1) == nil) != (c.want == Done) {
+		got := m.execute(schema.Ask{}, c.report)
+		if got.Code != c.want || (m.Hold(1) == nil) != (c.want == schema.Done) {
 			t.Errorf("%s: got %+v and the hold %+v, want %v", name, got, m.Hold(1), c.want)
 		}
 	}
 }
 
-func (t *twin) noteGone(c NoteGone) Result {
+func (t *twin) noteGone(c schema.NoteGone) schema.Result {
 	for i, h := range t.holds {
-		if h.Ask == c.Ask && c.Ask != (Ask{}) && h.Autounlock && h.Resumed == nil && h.ReturnBy() == 0 && h.GoneAt() == 0 {
-			t.holds[i].setGoneAt(t.now + c.Grace)
+		if h.Ask == c.Ask && c.Ask != (schema.Ask{}) && h.Autounlock && h.Resumed == nil && h.ReturnBy() == 0 && h.GoneAt() == 0 {
+			t.holds[i].SetGoneAt(t.now + c.Grace)
 		}
 	}
-	return Result{}
+	return schema.Result{}
 }
 
 // synced gets only the hold's own user and boot.
-func (t *twin) synced(c Synced) Result {
+func (t *twin) synced(c schema.Synced) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case h == nil || h.GoneAt() != c.GoneAt || t.now <= c.GoneAt:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	case c.Boot == "" || c.Boot != h.Process.Boot:
-		return Result{Code: Refused}
+		return schema.Result{Code: schema.Refused}
 	}
-	r := Result{Fence: h.Fence, Locks: h.Locks}
+	r := schema.Result{Fence: h.Fence, Locks: h.Locks}
 	t.holderGone(*h)
 	t.settle()
 	return r

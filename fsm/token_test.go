@@ -7,13 +7,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // tableWithRevokedTokens returns a table of format 3 with a hold and three revoked tokens.
 func tableWithRevokedTokens(t testing.TB) *Machine {
 	t.Helper()
 	m := tableOfFormat2(t)
-	apply(m, UseFormat{Format: FormatTokens}, RevokeToken{ID: 300}, RevokeToken{ID: math.MaxUint64}, RevokeToken{ID: 7})
+	apply(m, schema.UseFormat{Format: schema.FormatTokens}, schema.RevokeToken{ID: 300}, schema.RevokeToken{ID: math.MaxUint64}, schema.RevokeToken{ID: 7})
 	mustCheck(t, m)
 	return m
 }
@@ -45,7 +48,7 @@ func TestRevokingLeavesEarlierSnapshotsUnchanged(t *testing.T) {
 	done := make(chan struct{})
 	go func() { // for the race detector
 		defer close(done)
-		apply(m, RevokeToken{ID: 1}, RevokeToken{ID: 8})
+		apply(m, schema.RevokeToken{ID: 1}, schema.RevokeToken{ID: 8})
 	}()
 	during := encodeSnapshot(t, s)
 	<-done
@@ -56,18 +59,18 @@ func TestRevokingLeavesEarlierSnapshotsUnchanged(t *testing.T) {
 
 func TestFullListRefusesNewTokensAndForgetsNone(t *testing.T) {
 	m := New()
-	apply(m, UseFormat{Format: FormatTokens})
+	apply(m, schema.UseFormat{Format: schema.FormatTokens})
 	for i := range uint64(maxRevoked - 1) { // each command copies the list, so fill it directly
 		m.revoked = append(m.revoked, 1<<63+i)
 	}
-	if r := apply(m, RevokeToken{ID: 1}).Results[0]; r.Code != Done || !m.Revoked(1) {
+	if r := apply(m, schema.RevokeToken{ID: 1}).Results[0]; r.Code != schema.Done || !m.Revoked(1) {
 		t.Errorf("the last id that fits: got %+v, want done", r)
 	}
 	full := slices.Clone(m.revoked)
-	if r := apply(m, RevokeToken{ID: 2}).Results[0]; r.Code != Refused || !strings.Contains(r.Reason, "rotate the key") {
+	if r := apply(m, schema.RevokeToken{ID: 2}).Results[0]; r.Code != schema.Refused || !strings.Contains(r.Reason, "rotate the key") {
 		t.Errorf("one id too many: got %+v, want a refusal that says to rotate the key", r)
 	}
-	if r := apply(m, RevokeToken{ID: 1}).Results[0]; r.Code != Done {
+	if r := apply(m, schema.RevokeToken{ID: 1}).Results[0]; r.Code != schema.Done {
 		t.Errorf("an id that is in the full list: got %+v, want done", r)
 	}
 	mustCheck(t, m)
@@ -81,8 +84,8 @@ func TestFullListRefusesNewTokensAndForgetsNone(t *testing.T) {
 
 	stop, chunks := errors.New("disk full"), 0
 	err = m.Snapshot().Encode(func(b []byte) error {
-		if chunks++; len(b) >= 2*chunkSize {
-			t.Errorf("got a chunk of %d bytes, want about %d", len(b), chunkSize)
+		if chunks++; len(b) >= 2*wire.ChunkSize {
+			t.Errorf("got a chunk of %d bytes, want about %d", len(b), wire.ChunkSize)
 		}
 		return stop
 	})
@@ -113,16 +116,16 @@ func TestRestoreRefusesDamagedListsOfRevokedTokens(t *testing.T) {
 		{"too many ids", list(make([]uint64, maxRevoked+1)...), "revoked tokens: 65537 is more than the limit"},
 		{"count larger than the data", patched(tableWithRevokedTokens(t), count, 127), "revoked tokens: the data ends too early"},
 		{"format 2 with a list", patched(tableWithRevokedTokens(t), format, 2), ""},
-		{"format 3 without a list", patched(tableOfFormat2(t), format, FormatTokens), ""},
+		{"format 3 without a list", patched(tableOfFormat2(t), format, schema.FormatTokens), ""},
 	} {
-		if _, err := restoreFlawless(tc.b); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), tc.text) {
-			t.Errorf("%s: got %v, want %v with %q", tc.name, err, ErrCorrupt, tc.text)
+		if _, err := restoreFlawless(tc.b); !errors.Is(err, wire.ErrCorrupt) || !strings.Contains(err.Error(), tc.text) {
+			t.Errorf("%s: got %v, want %v with %q", tc.name, err, wire.ErrCorrupt, tc.text)
 		}
 	}
 	good := encode(t, tableWithRevokedTokens(t))
 	for i := format; i < len(good)-4; i++ {
-		if _, err := restoreFlawless(seal(good[:i])); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("cut to %d bytes: got %v, want %v", i, err, ErrCorrupt)
+		if _, err := restoreFlawless(seal(good[:i])); !errors.Is(err, wire.ErrCorrupt) {
+			t.Errorf("cut to %d bytes: got %v, want %v", i, err, wire.ErrCorrupt)
 		}
 	}
 }

@@ -1,8 +1,10 @@
 package fsm
 
+import "github.com/lockerd/lockerd/fsm/schema"
+
 const (
-	turnSpan = Millis(3_600_000) // how long a claimant's turn is remembered
-	maxTurns = 16_384            // the number of claimants with a remembered turn; the oldest are forgotten first
+	turnSpan = schema.Millis(3_600_000) // how long a claimant's turn is remembered
+	maxTurns = 16_384                   // the number of claimants with a remembered turn; the oldest are forgotten first
 )
 
 // turn is what the table remembers about a claimant that numbers its requests, even if the claimant
@@ -12,10 +14,10 @@ type turn struct {
 	who      claimant
 	last     uint64 // the highest Acquire.Turn that has arrived
 	released bool   // a Release with its ID and no fence has arrived: all its requests are outdated
-	at       Millis
+	at       schema.Millis
 
-	cancelled   Ask    // the latest request whose waiter a Cancel has ended
-	cancelledBy string // empty if there is none
+	cancelled   schema.Ask // the latest request whose waiter a Cancel has ended
+	cancelledBy string     // empty if there is none
 }
 
 // turns contains the latest turn of each claimant. A new turn is appended to list, and live records
@@ -66,7 +68,7 @@ func (t *turns) note(v turn) {
 }
 
 // forget drops the turns that are too old, or too many.
-func (t *turns) forget(now Millis) {
+func (t *turns) forget(now schema.Millis) {
 	for len(t.list) > 0 {
 		v := &t.list[0]
 		if t.live[v.who] == t.first {

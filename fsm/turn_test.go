@@ -3,9 +3,11 @@ package fsm
 import (
 	"encoding/binary"
 	"testing"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func turnID(i int) (id RequestID) {
+func turnID(i int) (id schema.RequestID) {
 	binary.BigEndian.PutUint32(id[:], uint32(i)+1)
 	return id
 }
@@ -14,8 +16,8 @@ func turnID(i int) (id RequestID) {
 // The table forgets the claimants that have been silent for longest.
 func TestTurnsAreBounded(t *testing.T) {
 	m := New()
-	ask := func(i int, turn uint64) Code {
-		return m.Apply(Entry{Now: m.Now() + 1, Proposals: []Proposal{{Command: Acquire{
+	ask := func(i int, turn uint64) schema.Code {
+		return m.Apply(schema.Entry{Now: m.Now() + 1, Proposals: []schema.Proposal{{Command: schema.Acquire{
 			Owner: "ann", ID: turnID(i), Turn: turn, Locks: []string{"a"},
 		}}}}).Results[0].Code
 	}
@@ -34,12 +36,12 @@ func TestTurnsAreBounded(t *testing.T) {
 	for _, tc := range []struct {
 		i    int
 		turn uint64
-		want Code
+		want schema.Code
 	}{
-		{0, 2, Superseded},
-		{beyond / 2, 1, Busy},
-		{maxTurns, 1, Superseded},
-		{maxTurns + beyond - 1, 1, Superseded},
+		{0, 2, schema.Superseded},
+		{beyond / 2, 1, schema.Busy},
+		{maxTurns, 1, schema.Superseded},
+		{maxTurns + beyond - 1, 1, schema.Superseded},
 	} {
 		if got := ask(tc.i, tc.turn); got != tc.want {
 			t.Errorf("claimant %d, turn %d: got %v, want %v", tc.i, tc.turn, got, tc.want)
@@ -52,7 +54,7 @@ func TestTurnsAreBounded(t *testing.T) {
 func TestTurnsOfOneClientStayBounded(t *testing.T) {
 	m := New()
 	for i := range 100_000 {
-		m.Apply(Entry{Proposals: []Proposal{{Command: Acquire{Owner: "ann", ID: turnID(i % 2), Turn: uint64(i) + 2, Locks: []string{"a"}}}}})
+		m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.Acquire{Owner: "ann", ID: turnID(i % 2), Turn: uint64(i) + 2, Locks: []string{"a"}}}}})
 	}
 	mustCheck(t, m)
 	if n := len(m.turns.list); n > 100 || len(m.turns.live) != 2 {
@@ -64,18 +66,18 @@ func TestTurnsOfOneClientStayBounded(t *testing.T) {
 // drops the same turns as the original.
 func TestRestoredTableRemembersTurns(t *testing.T) {
 	m := New()
-	acquire := func(now Millis, i int, turn uint64) Entry {
-		return Entry{Now: now, Proposals: []Proposal{{Command: Acquire{Owner: "ann", ID: turnID(i), Turn: turn, Locks: []string{"a"}, Block: true}}}}
+	acquire := func(now schema.Millis, i int, turn uint64) schema.Entry {
+		return schema.Entry{Now: now, Proposals: []schema.Proposal{{Command: schema.Acquire{Owner: "ann", ID: turnID(i), Turn: turn, Locks: []string{"a"}, Block: true}}}}
 	}
 	for i := range 200 {
-		m.Apply(acquire(Millis(i), i%70, uint64(i)+2))
+		m.Apply(acquire(schema.Millis(i), i%70, uint64(i)+2))
 	}
-	m.Apply(Entry{Now: 300, Proposals: []Proposal{{Command: Release{Owner: "ann", ID: turnID(99), Locks: []string{"a"}}}}})
+	m.Apply(schema.Entry{Now: 300, Proposals: []schema.Proposal{{Command: schema.Release{Owner: "ann", ID: turnID(99), Locks: []string{"a"}}}}})
 	restored, err := restoreFlawless(encode(t, m))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, e := range []Entry{
+	for _, e := range []schema.Entry{
 		acquire(400, 99, 7), acquire(400, 69, 3), acquire(400, 69, 1000), acquire(400, 0, 1),
 		acquire(turnSpan+150, 1, 2), acquire(turnSpan+150, 30, 2), acquire(turnSpan+299, 99, 1), acquire(turnSpan+300, 99, 1),
 	} {

@@ -1,20 +1,24 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // addPins pins many holds, and lets many requests replace each other.
-func (s *script) addPins(c Command) Command {
-	if _, joins := c.(NodeJoin); joins || !s.pins {
+func (s *script) addPins(c schema.Command) schema.Command {
+	if _, joins := c.(schema.NodeJoin); joins || !s.pins {
 		return c
 	}
-	holds := slices.DeleteFunc(s.table.Snapshot().Holds(), func(h *Hold) bool { return h.Failover == 0 })
+	holds := slices.DeleteFunc(s.table.Snapshot().Holds(), func(h *schema.Hold) bool { return h.Failover == 0 })
 	switch n := s.next(12); {
 	case n < 3 && len(holds) > 0:
 		h := holds[s.next(len(holds))]
-		return Renew{Owner: h.Owner, Fence: h.Fence, Pin: Pin{Turn: h.Pin.Turn + 1, Pinned: h.isInner() || n == 0}}
+		return schema.Renew{Owner: h.Owner, Fence: h.Fence, Pin: schema.Pin{Turn: h.Pin.Turn + 1, Pinned: h.IsInner() || n == 0}}
 	case n == 3:
-		a := Acquire{Owner: s.owner(), ID: RequestID{byte(1 + s.next(8))}, Locks: []string{"b"}, Block: true, Process: s.process(), Awaited: s.next(3) == 0}
-		a.Extras = Extras{Notice: 40, Failover: Millis(s.next(3) * 50), Terms: &Terms{Newest: true, Replace: true}}
+		a := schema.Acquire{Owner: s.owner(), ID: schema.RequestID{byte(1 + s.next(8))}, Locks: []string{"b"}, Block: true, Process: s.process(), Awaited: s.next(3) == 0}
+		a.Extras = schema.Extras{Notice: 40, Failover: schema.Millis(s.next(3) * 50), Terms: &schema.Terms{Newest: true, Replace: true}}
 		return a
 	}
 	return c
@@ -30,12 +34,12 @@ func (t *twin) awaitPinned() {
 	}
 }
 
-func twinAwaits(h Hold) bool {
-	byOtherJob := h.Ending != nil && (h.Ending.Cause == CauseReplaced || h.isInner() && h.Ending.Cause != CauseBroken)
-	return h.Details().Awaited && (h.showsTicket() || byOtherJob)
+func twinAwaits(h schema.Hold) bool {
+	byOtherJob := h.Ending != nil && (h.Ending.Cause == schema.CauseReplaced || h.IsInner() && h.Ending.Cause != schema.CauseBroken)
+	return h.Details().Awaited && (h.ShowsTicket() || byOtherJob)
 }
 
 // outlasted reports whether any hold below f stays after the end of its parent.
-func (t *twin) outlasted(f Fence) bool {
-	return slices.ContainsFunc(t.holds, func(g Hold) bool { return t.within(g.Under(), f) && (g.showsTicket() || g.Detail.Awaited) })
+func (t *twin) outlasted(f schema.Fence) bool {
+	return slices.ContainsFunc(t.holds, func(g schema.Hold) bool { return t.within(g.Under(), f) && (g.ShowsTicket() || g.Detail.Awaited) })
 }

@@ -1,12 +1,14 @@
 package fsm
 
-func (t *twin) noteCheckpoint(c NoteCheckpoint) Result {
+import "github.com/lockerd/lockerd/fsm/schema"
+
+func (t *twin) noteCheckpoint(c schema.NoteCheckpoint) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case t.format < 9, c.Repeats && t.format < 11:
-		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return schema.Result{Code: schema.Refused}
+	case h == nil || h.Suspended != nil || h.IsReserved() || h.Owner != c.Owner:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	}
 	if d := h.Details(); c.Turn > d.CheckpointTurn {
 		if t.format >= 12 && (d.CheckpointTurn == 0 || c.Continues && !d.Continues) {
@@ -21,19 +23,19 @@ func (t *twin) noteCheckpoint(c NoteCheckpoint) Result {
 		}
 		h.Detail = &d
 	}
-	return Result{Fence: h.Fence, Locks: h.Locks}
+	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (t *twin) stay(c Stay) Result {
+func (t *twin) stay(c schema.Stay) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case t.format < 10:
-		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return schema.Result{Code: schema.Refused}
+	case h == nil || h.Suspended != nil || h.IsReserved() || h.Owner != c.Owner:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	case h.Ending == nil:
-	case h.Ending.Cause != CauseDrained || !h.Details().MayStay:
-		return Result{Code: Refused}
+	case h.Ending.Cause != schema.CauseDrained || !h.Details().MayStay:
+		return schema.Result{Code: schema.Refused}
 	default:
 		d := h.Details()
 		d.MayStay, h.Detail, h.Ending = false, &d, nil
@@ -42,5 +44,5 @@ func (t *twin) stay(c Stay) Result {
 			t.answers[h.Ask] = r
 		}
 	}
-	return Result{Fence: h.Fence, Locks: h.Locks}
+	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }

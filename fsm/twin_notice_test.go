@@ -1,7 +1,9 @@
 package fsm
 
+import "github.com/lockerd/lockerd/fsm/schema"
+
 // hold returns the hold with a fence, or nil.
-func (t *twin) hold(f Fence) *Hold {
+func (t *twin) hold(f schema.Fence) *schema.Hold {
 	for i := range t.holds {
 		if t.holds[i].Fence == f {
 			return &t.holds[i]
@@ -13,51 +15,51 @@ func (t *twin) hold(f Fence) *Hold {
 // dueHolds handles the deadlines that have come, the earliest first.
 func (t *twin) dueHolds() {
 	for {
-		first, at, cause := Hold{}, t.now+1, CauseNone
+		first, at, cause := schema.Hold{}, t.now+1, schema.CauseNone
 		for _, h := range t.holds {
-			due := func(from, span Millis, c Cause) {
+			due := func(from, span schema.Millis, c schema.Cause) {
 				if span != 0 && from+span+1 < at {
 					first, at, cause = h, from+span+1, c
 				}
 			}
-			if h.Ending == nil || h.GivingWay() && !h.reserved() {
-				due(h.Granted, h.Limit, CauseLimit)
+			if h.Ending == nil || h.GivingWay() && !h.IsReserved() {
+				due(h.Granted, h.Limit, schema.CauseLimit)
 			} else if twinAwaits(h) && h.Failover != 0 && !h.Pin.Pinned && !h.Ending.Outlived {
-				due(0, max(h.Ending.At+h.Notice, h.Renewed+h.Failover), CauseNone)
+				due(0, max(h.Ending.At+h.Notice, h.Renewed+h.Failover), schema.CauseNone)
 			} else if (twinAwaits(h) || h.Ending.Outlived) && h.Limit != 0 {
-				due(max(h.Ending.At, h.Renewed, h.Granted+h.Limit), h.Notice, CauseNone)
-			} else if !h.reserved() && !twinAwaits(h) && !h.Ending.Outlived {
+				due(max(h.Ending.At, h.Renewed, h.Granted+h.Limit), h.Notice, schema.CauseNone)
+			} else if !h.IsReserved() && !twinAwaits(h) && !h.Ending.Outlived {
 				end := h.Ending.At + h.Notice
-				due(0, max(end, min(h.Renewed, end)+h.Failover), CauseNone)
+				due(0, max(end, min(h.Renewed, end)+h.Failover), schema.CauseNone)
 			}
 			if !h.Details().Ripe {
-				due(h.Granted, h.Details().PreemptAfter, CausePreempted)
+				due(h.Granted, h.Details().PreemptAfter, schema.CausePreempted)
 			}
-			due(h.Renewed, h.Lease, CauseLease)
-			due(0, h.ReturnBy(), CauseProcessGone)
+			due(h.Renewed, h.Lease, schema.CauseLease)
+			due(0, h.ReturnBy(), schema.CauseProcessGone)
 			if h.Orphaned() != nil {
-				due(*h.Orphaned(), 2000, CauseProcessGone)
+				due(*h.Orphaned(), 2000, schema.CauseProcessGone)
 			}
 			if h.Due() != 0 {
-				due(0, h.Due()-1, CauseFailover)
-			} else if h.Contact == ContactFresh && !h.Pin.Pinned {
-				due(h.Renewed, Millis(max(int(h.Failover+1)/2, int(h.Failover)-2000-int(twinHeadStart(h)))), CauseFailover)
+				due(0, h.Due()-1, schema.CauseFailover)
+			} else if h.Contact == schema.ContactFresh && !h.Pin.Pinned {
+				due(h.Renewed, schema.Millis(max(int(h.Failover+1)/2, int(h.Failover)-2000-int(twinHeadStart(h)))), schema.CauseFailover)
 			}
 		}
 		switch {
 		case first.Fence == 0:
 			return
-		case cause == CausePreempted:
+		case cause == schema.CausePreempted:
 			d := first.Details()
 			d.Ripe, t.hold(first.Fence).Detail = true, &d
-		case cause == CauseFailover:
+		case cause == schema.CauseFailover:
 			t.loseContact(t.hold(first.Fence))
-		case cause == CauseLimit && first.Notice != 0:
+		case cause == schema.CauseLimit && first.Notice != 0:
 			t.giveNotice(first, cause, "")
-		case cause == CauseProcessGone:
+		case cause == schema.CauseProcessGone:
 			t.holderGone(first)
-		case cause == CauseNone && first.Ending.Wary && !first.Ending.Outlived && twinSees(first):
-			t.hold(first.Fence).Ending = &Ending{CauseBroken, first.Ending.By, first.Ending.At, true, true}
+		case cause == schema.CauseNone && first.Ending.Wary && !first.Ending.Outlived && twinSees(first):
+			t.hold(first.Fence).Ending = &schema.Ending{Cause: schema.CauseBroken, By: first.Ending.By, At: first.Ending.At, Wary: true, Outlived: true}
 		default:
 			t.drop(first, cause, "")
 		}
@@ -65,34 +67,36 @@ func (t *twin) dueHolds() {
 }
 
 // twinSees reports whether the holder counts as alive. The twin has no records of hosts.
-func twinSees(h Hold) bool {
+func twinSees(h schema.Hold) bool {
 	hasProcess := h.Tied() || h.Process.Host != "" && h.Process.PID != 0
-	return h.NeedsWatcher() && hasProcess && h.Suspended == nil && !h.reserved() && !h.Stranded() && h.Unsure() == ""
+	return h.NeedsWatcher() && hasProcess && h.Suspended == nil && !h.IsReserved() && !h.Stranded() && h.Unsure() == ""
 }
 
-func (t *twin) noticeBreak(h Hold, by string, wary bool) {
+func (t *twin) noticeBreak(h schema.Hold, by string, wary bool) {
 	switch e := h.Ending; {
 	case e == nil:
 	case e.Outlived && !wary, e.Outlived && !twinSees(h):
 		h.Ending = nil
 	case e.Wary && !wary:
-		t.hold(h.Fence).Ending = &Ending{Cause: e.Cause, By: e.By, At: e.At}
+		t.hold(h.Fence).Ending = &schema.Ending{Cause: e.Cause, By: e.By, At: e.At}
 	}
-	t.beginEnding(h, CauseBroken, by, wary)
+	t.beginEnding(h, schema.CauseBroken, by, wary)
 }
 
-func (t *twin) giveNotice(h Hold, cause Cause, by string) { t.beginEnding(h, cause, by, false) }
+func (t *twin) giveNotice(h schema.Hold, cause schema.Cause, by string) {
+	t.beginEnding(h, cause, by, false)
+}
 
-func (t *twin) beginEnding(h Hold, cause Cause, by string, wary bool) {
-	sterner := h.GivingWay() && !cause.GivesWay() || cause == CauseBroken && twinAwaits(h) && !h.showsTicket()
+func (t *twin) beginEnding(h schema.Hold, cause schema.Cause, by string, wary bool) {
+	sterner := h.GivingWay() && !cause.GivesWay() || cause == schema.CauseBroken && twinAwaits(h) && !h.ShowsTicket()
 	if h.Ending != nil && !sterner {
 		return
 	}
-	ending := &Ending{Cause: cause, By: by, At: t.now, Wary: wary}
+	ending := &schema.Ending{Cause: cause, By: by, At: t.now, Wary: wary}
 	t.hold(h.Fence).Ending = ending
 	e := holdEvent(h)
 	e.Cause, e.By = cause, by
-	t.event(EventEnding, e)
+	t.event(schema.EventEnding, e)
 	if r, ok := t.answers[h.Ask]; ok {
 		r.Ending = ending
 		t.answers[h.Ask] = r
@@ -104,55 +108,55 @@ func (t *twin) beginEnding(h Hold, cause Cause, by string, wary bool) {
 	}
 }
 
-func (t *twin) move(c Move) Result {
+func (t *twin) move(c schema.Move) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case t.format < 6:
-		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return schema.Result{Code: schema.Refused}
+	case h == nil || h.Suspended != nil || h.IsReserved() || h.Owner != c.Owner:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	case h.Process.Host != c.Process.Host || h.Process.Boot != c.Process.Boot:
-		return Result{Code: Refused}
+		return schema.Result{Code: schema.Refused}
 	}
-	kind, rest, repeated := h.stated().Kept, h.KeptBy(), t.format >= 11 && h.Process == c.Process && !h.Stranded()
+	kind, rest, repeated := h.StatedFacts().Kept, h.KeptBy(), t.format >= 11 && h.Process == c.Process && !h.Stranded()
 	h.Process, h.Autounlock = c.Process, h.Autounlock || h.Stranded()
-	h.forgetDeath()
+	forgetDeath(h)
 	if repeated {
-		h.setKept(kind, rest)
+		setKept(h, kind, rest)
 	}
-	t.event(EventRenewed, holdEvent(*h))
-	return Result{Fence: h.Fence, Locks: h.Locks}
+	t.event(schema.EventRenewed, holdEvent(*h))
+	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (t *twin) keptBy(c KeptBy) Result {
+func (t *twin) keptBy(c schema.KeptBy) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case t.format < 6:
-		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || h.reserved() || c.Owner != "" && h.Owner != c.Owner:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return schema.Result{Code: schema.Refused}
+	case h == nil || h.Suspended != nil || h.IsReserved() || c.Owner != "" && h.Owner != c.Owner:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	}
-	if c.Kind == "leftovers" && h.stated().Kept == "cut_short" {
+	if c.Kind == "leftovers" && h.StatedFacts().Kept == "cut_short" {
 		c.Kind = "cut_short"
 	}
-	h.setKept(c.Kind, c.Text)
-	if c.Kind == "cut_short" && c.Text != "" && h.restDue() == 0 {
-		h.setRestDue(t.now + 30_000)
+	setKept(h, c.Kind, c.Text)
+	if c.Kind == "cut_short" && c.Text != "" && h.RestDue() == 0 {
+		h.SetRestDue(t.now + 30_000)
 	}
-	return Result{Fence: h.Fence, Locks: h.Locks}
+	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (t *twin) noteOutside(c NoteOutside) Result {
+func (t *twin) noteOutside(c schema.NoteOutside) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case t.format < 8:
-		return t.keptBy(KeptBy{Owner: c.Owner, Fence: c.Fence, Text: c.Text})
-	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return t.keptBy(schema.KeptBy{Owner: c.Owner, Fence: c.Fence, Text: c.Text})
+	case h == nil || h.Suspended != nil || h.IsReserved() || h.Owner != c.Owner:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	}
-	r, d := Result{Fence: h.Fence, Locks: h.Locks}, h.Details()
+	r, d := schema.Result{Fence: h.Fence, Locks: h.Locks}, h.Details()
 	if c.Turn > d.OutsideTurn && c.Text == "" && d.Stranded {
-		t.drop(*h, CauseProcessGone, "")
+		t.drop(*h, schema.CauseProcessGone, "")
 		t.settle()
 	} else if c.Turn > d.OutsideTurn {
 		d.Outside, d.OutsideTurn = c.Text, c.Turn
@@ -161,30 +165,30 @@ func (t *twin) noteOutside(c NoteOutside) Result {
 	return r
 }
 
-func (t *twin) noteWarning(c NoteWarning) Result {
+func (t *twin) noteWarning(c schema.NoteWarning) schema.Result {
 	h := t.hold(c.Fence)
 	switch {
 	case t.format < 8:
-		return Result{Code: Refused}
-	case h == nil || h.Suspended != nil || h.reserved() || h.Owner != c.Owner:
-		return Result{Code: NotHeld, Fence: c.Fence}
+		return schema.Result{Code: schema.Refused}
+	case h == nil || h.Suspended != nil || h.IsReserved() || h.Owner != c.Owner:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	}
 	if d := h.Details(); c.Turn > d.WarningTurn {
 		d.Warning, d.WarningTurn, d.WarningKind = c.Text, c.Turn, c.Kind
 		h.Detail = &d
 	}
 	if c.Writes != nil {
-		h.addWrites(*c.Writes)
+		addWrites(h, *c.Writes)
 	}
-	return Result{Fence: h.Fence, Locks: h.Locks}
+	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (t *twin) holderGone(h Hold) {
+func (t *twin) holderGone(h schema.Hold) {
 	if h.Details().Outside == "" {
-		t.drop(h, CauseProcessGone, "")
+		t.drop(h, schema.CauseProcessGone, "")
 		return
 	}
-	t.hold(h.Fence).strand(t.now)
+	strand(t.hold(h.Fence), t.now)
 	t.awaitPinned()
-	t.event(EventRenewed, holdEvent(*t.hold(h.Fence)))
+	t.event(schema.EventRenewed, holdEvent(*t.hold(h.Fence)))
 }

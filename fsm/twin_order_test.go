@@ -1,93 +1,97 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // The twin (see twin_test.go) keeps every order that there ever was in one list. Every method
 // searches the whole list.
 
-func (t *twin) openOrder(ask Ask, c OrderOpen) Result {
+func (t *twin) openOrder(ask schema.Ask, c schema.OrderOpen) schema.Result {
 	open, parts := 0, 0
 	for _, o := range t.orders {
 		if o.Nonce == c.Nonce && t.knows(o) {
-			return Result{Order: o.ID}
+			return schema.Result{Order: o.ID}
 		}
-		if o.State != OrderClosed {
+		if o.State != schema.OrderClosed {
 			open++
 			parts += len(o.Parts)
 		}
 	}
-	o := Order{
+	o := schema.Order{
 		ID: t.order + 1, Nonce: c.Nonce, By: c.By, Action: c.Action, Spec: c.Spec, Timeout: c.Timeout, Within: c.Within,
 		Fence: c.Fence, ReleaseLock: c.ReleaseLock, Opened: t.now,
 	}
 	if c.Attached {
 		o.Requester = ask.Node
 	}
-	held := slices.ContainsFunc(t.holds, func(h Hold) bool { return h.Fence == c.Fence })
-	if open == MaxOpenOrders || c.Attached && ask.Node == 0 || c.Fence != 0 && !held {
-		return Result{Code: Refused}
+	held := slices.ContainsFunc(t.holds, func(h schema.Hold) bool { return h.Fence == c.Fence })
+	if open == schema.MaxOpenOrders || c.Attached && ask.Node == 0 || c.Fence != 0 && !held {
+		return schema.Result{Code: schema.Refused}
 	}
 	names := c.Nodes
 	if c.AllNodes {
 		for _, n := range t.nodes {
-			if !slices.ContainsFunc(t.nodes, func(l Node) bool { return l.Name == n.Name && l.Incarnation > n.Incarnation }) {
+			if !slices.ContainsFunc(t.nodes, func(l schema.Node) bool { return l.Name == n.Name && l.Incarnation > n.Incarnation }) {
 				names = append(names, n.Name)
 			}
 		}
 	}
 	for _, name := range names {
-		var latest Node
+		var latest schema.Node
 		for _, n := range t.nodes {
 			if n.Name == name {
 				latest = n
 			}
 		}
 		if latest.Name == "" || latest.Away {
-			return Result{Code: Refused}
+			return schema.Result{Code: schema.Refused}
 		}
-		o.Parts = append(o.Parts, &OrderPart{Node: latest.Incarnation, Name: name})
+		o.Parts = append(o.Parts, &schema.OrderPart{Node: latest.Incarnation, Name: name})
 	}
-	if len(o.Parts) == 0 || parts+len(o.Parts) > maxOpenParts {
-		return Result{Code: Refused}
+	if len(o.Parts) == 0 || parts+len(o.Parts) > schema.MaxOpenParts {
+		return schema.Result{Code: schema.Refused}
 	}
 	t.order++
 	t.orders = append(t.orders, o)
-	t.tell(EventOrderOpened, o)
-	return Result{Order: o.ID}
+	t.tell(schema.EventOrderOpened, o)
+	return schema.Result{Order: o.ID}
 }
 
 // knows reports whether the table still has an order: it is open, or one of the latest closed
 // ones.
-func (t *twin) knows(o Order) bool {
-	return o.State != OrderClosed || slices.Contains(t.done[max(0, len(t.done)-MaxClosed):], o.ID)
+func (t *twin) knows(o schema.Order) bool {
+	return o.State != schema.OrderClosed || slices.Contains(t.done[max(0, len(t.done)-schema.MaxClosed):], o.ID)
 }
 
 // tell adds an event with a copy of the order.
-func (t *twin) tell(kind EventKind, o Order) {
+func (t *twin) tell(kind schema.EventKind, o schema.Order) {
 	copied := o
 	copied.Parts = nil
 	for _, p := range o.Parts {
 		part := *p
 		copied.Parts = append(copied.Parts, &part)
 	}
-	t.events = append(t.events, Event{Kind: kind, By: o.By, At: t.now, Order: &copied})
+	t.events = append(t.events, schema.Event{Kind: kind, By: o.By, At: t.now, Order: &copied})
 }
 
-func (t *twin) reportOrder(c OrderReport) {
+func (t *twin) reportOrder(c schema.OrderReport) {
 	for i := range t.orders {
 		o := &t.orders[i]
 		p := o.Part(c.Node)
-		if o.ID != c.Order || o.State == OrderClosed || p == nil || p.State >= c.State || p.State == PartFailed {
+		if o.ID != c.Order || o.State == schema.OrderClosed || p == nil || p.State >= c.State || p.State == schema.PartFailed {
 			continue
 		}
 		p.State, p.Cause = c.State, c.Cause
 		if c.Text != "" {
 			p.Text = c.Text
 		}
-		if c.State == PartFrozen {
+		if c.State == schema.PartFrozen {
 			p.Took = c.Took
 		}
-		count := func(s PartState) (n int) {
+		count := func(s schema.PartState) (n int) {
 			for _, p := range o.Parts {
 				if p.State == s {
 					n++
@@ -95,32 +99,32 @@ func (t *twin) reportOrder(c OrderReport) {
 			}
 			return n
 		}
-		reasons := map[ThawCause]OrderReason{
-			ThawAsked: OrderFailed, ThawGuard: OrderFailed, ThawLocal: OrderFailed, ThawDeadline: OrderDeadline, ThawQuorum: OrderQuorum, ThawStopping: OrderNodeLeft,
+		reasons := map[schema.ThawCause]schema.OrderReason{
+			schema.ThawAsked: schema.OrderFailed, schema.ThawGuard: schema.OrderFailed, schema.ThawLocal: schema.OrderFailed, schema.ThawDeadline: schema.OrderDeadline, schema.ThawQuorum: schema.OrderQuorum, schema.ThawStopping: schema.OrderNodeLeft,
 		}
 		switch {
-		case o.State == OrderThawing:
+		case o.State == schema.OrderThawing:
 			t.endOrder(o, 0, "", "")
-		case c.State == PartFailed:
-			t.endOrder(o, OrderFailed, p.Name, p.Text)
-		case c.State == PartThawed:
-			text := map[ThawCause]string{
-				ThawAsked: "it was thawed before the order had ended", ThawGuard: "what guards the freeze was lost",
-				ThawLocal: "it was thawed on the host itself",
+		case c.State == schema.PartFailed:
+			t.endOrder(o, schema.OrderFailed, p.Name, p.Text)
+		case c.State == schema.PartThawed:
+			text := map[schema.ThawCause]string{
+				schema.ThawAsked: "it was thawed before the order had ended", schema.ThawGuard: "what guards the freeze was lost",
+				schema.ThawLocal: "it was thawed on the host itself",
 			}[c.Cause]
 			t.endOrder(o, reasons[c.Cause], p.Name, text)
-		case c.State == PartFrozen && o.State == OrderPreparing:
-			t.endOrder(o, OrderFailed, p.Name, "it has not waited for the others")
-		case o.State == OrderPreparing && count(PartReady) == len(o.Parts):
-			o.State, o.Went = OrderFreezing, t.now
-			t.tell(EventOrderFreezing, *o)
-		case c.State == PartFrozen:
-			if count(PartFrozen) == 1 {
+		case c.State == schema.PartFrozen && o.State == schema.OrderPreparing:
+			t.endOrder(o, schema.OrderFailed, p.Name, "it has not waited for the others")
+		case o.State == schema.OrderPreparing && count(schema.PartReady) == len(o.Parts):
+			o.State, o.Went = schema.OrderFreezing, t.now
+			t.tell(schema.EventOrderFreezing, *o)
+		case c.State == schema.PartFrozen:
+			if count(schema.PartFrozen) == 1 {
 				o.First = t.now
 			}
-			if count(PartFrozen) == len(o.Parts) {
-				o.State, o.Frozen = OrderFrozen, t.now
-				t.tell(EventOrderFrozen, *o)
+			if count(schema.PartFrozen) == len(o.Parts) {
+				o.State, o.Frozen = schema.OrderFrozen, t.now
+				t.tell(schema.EventOrderFrozen, *o)
 			}
 		}
 	}
@@ -128,30 +132,30 @@ func (t *twin) reportOrder(c OrderReport) {
 
 // endOrder ends an order if it has not ended yet. It closes the order if all nodes are done
 // with it.
-func (t *twin) endOrder(o *Order, reason OrderReason, who, text string) {
-	if o.State < OrderThawing {
-		o.State, o.Ended, o.Reason, o.Who, o.Text = OrderThawing, t.now, reason, who, text
-		t.tell(EventOrderEnded, *o)
+func (t *twin) endOrder(o *schema.Order, reason schema.OrderReason, who, text string) {
+	if o.State < schema.OrderThawing {
+		o.State, o.Ended, o.Reason, o.Who, o.Text = schema.OrderThawing, t.now, reason, who, text
+		t.tell(schema.EventOrderEnded, *o)
 	}
 	for _, p := range o.Parts {
-		if p.State < PartFailed {
+		if p.State < schema.PartFailed {
 			return
 		}
 	}
-	o.State, o.Closed = OrderClosed, t.now
+	o.State, o.Closed = schema.OrderClosed, t.now
 	t.done = append(t.done, o.ID)
-	t.tell(EventOrderClosed, *o)
+	t.tell(schema.EventOrderClosed, *o)
 	for _, h := range t.holds {
 		if o.ReleaseLock && h.Fence == o.Fence {
-			t.drop(h, CauseOrder, o.By)
+			t.drop(h, schema.CauseOrder, o.By)
 		}
 	}
 }
 
 // eachOpen calls f for every order that has not ended.
-func (t *twin) eachOpen(f func(o *Order)) {
+func (t *twin) eachOpen(f func(o *schema.Order)) {
 	for i := range t.orders {
-		if t.orders[i].State < OrderThawing {
+		if t.orders[i].State < schema.OrderThawing {
 			f(&t.orders[i])
 		}
 	}
@@ -159,55 +163,55 @@ func (t *twin) eachOpen(f func(o *Order)) {
 
 // dueOrders ends the orders whose deadline has passed.
 func (t *twin) dueOrders() {
-	t.eachOpen(func(o *Order) {
-		after := func(from, span Millis) bool { return t.now > from+span }
+	t.eachOpen(func(o *schema.Order) {
+		after := func(from, span schema.Millis) bool { return t.now > from+span }
 		timed := o.Timeout != 0 && after(o.Went, o.Timeout)
 		switch {
-		case o.State == OrderPreparing && after(o.Opened, 60_000):
-			t.endOrder(o, OrderFailed, "", o.missing(PartReady, "not ready", 60_000))
-		case o.State == OrderPreparing:
+		case o.State == schema.OrderPreparing && after(o.Opened, 60_000):
+			t.endOrder(o, schema.OrderFailed, "", missingParts(o, schema.PartReady, "not ready", 60_000))
+		case o.State == schema.OrderPreparing:
 		case timed:
-			t.endOrder(o, OrderDeadline, "", "")
-		case o.State == OrderFreezing && o.Within != 0 && after(o.Went, o.Within):
-			t.endOrder(o, OrderFailed, "", o.missing(PartFrozen, "not done", o.Within))
-		case o.State == OrderFreezing && o.Within == 0 && after(o.Went, 60_000):
-			t.endOrder(o, OrderFailed, "", o.missing(PartFrozen, "not frozen", 60_000))
+			t.endOrder(o, schema.OrderDeadline, "", "")
+		case o.State == schema.OrderFreezing && o.Within != 0 && after(o.Went, o.Within):
+			t.endOrder(o, schema.OrderFailed, "", missingParts(o, schema.PartFrozen, "not done", o.Within))
+		case o.State == schema.OrderFreezing && o.Within == 0 && after(o.Went, 60_000):
+			t.endOrder(o, schema.OrderFailed, "", missingParts(o, schema.PartFrozen, "not frozen", 60_000))
 		}
 	})
 }
 
 // nodeLost ends the orders that need a node which is disconnected or gone.
-func (t *twin) nodeLost(n Node, reason OrderReason) {
+func (t *twin) nodeLost(n schema.Node, reason schema.OrderReason) {
 	for i := range t.orders {
 		o := &t.orders[i]
 		p := o.Part(n.Incarnation)
-		gone := p != nil && reason == OrderNodeGone && p.State < PartFailed && o.State != OrderClosed
+		gone := p != nil && reason == schema.OrderNodeGone && p.State < schema.PartFailed && o.State != schema.OrderClosed
 		if gone {
-			p.State, p.Cause = PartThawed, ThawGone
+			p.State, p.Cause = schema.PartThawed, schema.ThawGone
 		}
 		switch {
-		case gone, p != nil && o.State < OrderThawing:
+		case gone, p != nil && o.State < schema.OrderThawing:
 			t.endOrder(o, reason, n.Name, "")
-		case o.State < OrderThawing && o.Requester == n.Incarnation && n.Incarnation != 0:
-			t.endOrder(o, OrderRequester, n.Name, "")
+		case o.State < schema.OrderThawing && o.Requester == n.Incarnation && n.Incarnation != 0:
+			t.endOrder(o, schema.OrderRequester, n.Name, "")
 		}
 	}
 }
 
 // nameLost ends the orders that need a node of this name.
-func (t *twin) nameLost(name string, reason OrderReason) {
-	t.eachOpen(func(o *Order) {
-		if slices.ContainsFunc(o.Parts, func(p *OrderPart) bool { return p.Name == name }) {
+func (t *twin) nameLost(name string, reason schema.OrderReason) {
+	t.eachOpen(func(o *schema.Order) {
+		if slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.Name == name }) {
 			t.endOrder(o, reason, name, "")
 		}
 	})
 }
 
 // holdEnded ends the orders that belong to a hold that has ended.
-func (t *twin) holdEnded(f Fence) {
-	t.eachOpen(func(o *Order) {
+func (t *twin) holdEnded(f schema.Fence) {
+	t.eachOpen(func(o *schema.Order) {
 		if o.Fence == f {
-			t.endOrder(o, OrderLock, "", "")
+			t.endOrder(o, schema.OrderLock, "", "")
 		}
 	})
 }

@@ -1,33 +1,9 @@
 package fsm
 
-import "github.com/lockerd/lockerd/internal/rules/ident"
-
-// formatUsers is the first format with Acquire.User.
-const formatUsers = 8
-
-// UserName returns the user for whom the request counts: User, or else the one that its owner names.
-func (a *Acquire) UserName() string { return userName(a.User, a.Owner) }
-
-// UserName is like [Acquire.UserName]. The user of a claim never changes.
-func (h *Hold) UserName() string {
-	if h.Detail == nil {
-		return ident.UserOf(h.Owner)
-	}
-	return userName(h.Detail.User, h.Owner)
-}
-
-// UserName is like [Acquire.UserName].
-func (r *Run) UserName() string { return userName(r.User, r.Owner) }
-
-func userName(user, owner string) string {
-	if user != "" {
-		return user
-	}
-	return ident.UserOf(owner)
-}
+import "github.com/lockerd/lockerd/fsm/schema"
 
 // ClaimsOfOwner returns the holds and waiters of an owner, once for each of the locks that they have.
-func (m *Machine) ClaimsOfOwner(owner string, locks []string) (holds []*Hold, waits []*Wait) {
+func (m *Machine) ClaimsOfOwner(owner string, locks []string) (holds []*schema.Hold, waits []*schema.Wait) {
 	var claims []*claim
 	for _, name := range locks {
 		l := m.locks.get(name)

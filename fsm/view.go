@@ -3,15 +3,17 @@ package fsm
 import (
 	"iter"
 	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Now returns the table's time.
-func (m *Machine) Now() Millis { return m.now }
+func (m *Machine) Now() schema.Millis { return m.now }
 
 // NextDeadline returns the earliest time at which a hold or an order ends by itself, or at which
 // the table begins to grant locks again after [Machine.Recover]. The second result is false if
 // there is no such time.
-func (m *Machine) NextDeadline() (Millis, bool) {
+func (m *Machine) NextDeadline() (schema.Millis, bool) {
 	at, c := m.firstDeadline()
 	ok := c != nil
 	if m.settled != 0 && (!ok || m.settled < at) {
@@ -30,7 +32,7 @@ func (m *Machine) NextDeadline() (Millis, bool) {
 // the owner of the first held lock. If none of the locks is held, the result is Done. A suspended hold
 // counts as held: UNLOCK does not end it, so an IPC::Locker client that checks afterwards must not see
 // the lock as free.
-func (m *Machine) Status(owner string, locks []string) Result {
+func (m *Machine) Status(owner string, locks []string) schema.Result {
 	var busy string
 	held := false
 	for _, name := range locks {
@@ -38,15 +40,15 @@ func (m *Machine) Status(owner string, locks []string) Result {
 		if l == nil || l.holders.head == nil {
 			continue
 		}
-		var mine *Hold
+		var mine *schema.Hold
 		for _, c := range l.owned(nil, owner) {
 			if c.hold != nil && (mine == nil || c.hold.Fence < mine.Fence) {
 				mine = c.hold
 			}
 		}
 		if mine != nil {
-			r := Result{Code: Granted, Fence: mine.Fence, Locks: []string{name}, Owner: owner}
-			if mine.ShareOf(name).Mode == Slots {
+			r := schema.Result{Code: schema.Granted, Fence: mine.Fence, Locks: []string{name}, Owner: owner}
+			if mine.ShareOf(name).Mode == schema.Slots {
 				r.Slots = mine.SlotsOf(slices.Index(mine.Locks, name))
 			}
 			return r
@@ -56,13 +58,13 @@ func (m *Machine) Status(owner string, locks []string) Result {
 		}
 	}
 	if held {
-		return Result{Code: Busy, Owner: busy}
+		return schema.Result{Code: schema.Busy, Owner: busy}
 	}
-	return Result{}
+	return schema.Result{}
 }
 
 // Claim returns the current hold or waiter of a request. At most one result is not nil.
-func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
+func (m *Machine) Claim(a schema.Ask) (*schema.Hold, *schema.Wait) {
 	if c := m.asks.get(a); c != nil {
 		return m.lend(c), c.wait
 	}
@@ -75,12 +77,12 @@ func (m *Machine) Claim(a Ask) (*Hold, *Wait) {
 // If f is not zero, LatestAsk looks for the hold with fence f. Otherwise it goes through the locks, and
 // takes the first hold or waiter with the given owner and id. It ignores suspended holds. If it
 // finds nothing, ok is false.
-func (m *Machine) LatestAsk(f Fence, owner string, id RequestID, locks []string) (ask Ask, ok bool) {
+func (m *Machine) LatestAsk(f schema.Fence, owner string, id schema.RequestID, locks []string) (ask schema.Ask, ok bool) {
 	if f != 0 {
 		if c := m.holds.byKey.get(uint64(f)); c != nil && c.hold.Suspended == nil {
 			return c.ask(), true
 		}
-		return Ask{}, false
+		return schema.Ask{}, false
 	}
 	for _, name := range locks {
 		if l := m.locks.get(name); l != nil {
@@ -89,11 +91,11 @@ func (m *Machine) LatestAsk(f Fence, owner string, id RequestID, locks []string)
 			}
 		}
 	}
-	return Ask{}, false
+	return schema.Ask{}, false
 }
 
 // Hold returns the hold with a fence, or nil if it has ended.
-func (m *Machine) Hold(f Fence) *Hold {
+func (m *Machine) Hold(f schema.Fence) *schema.Hold {
 	if c := m.holds.byKey.get(uint64(f)); c != nil {
 		return m.lend(c)
 	}
@@ -101,12 +103,12 @@ func (m *Machine) Hold(f Fence) *Hold {
 }
 
 // Holders returns the holds of a lock, sorted by fence.
-func (m *Machine) Holders(name string) []*Hold {
+func (m *Machine) Holders(name string) []*schema.Hold {
 	l := m.locks.get(name)
 	if l == nil || l.holders.n == 0 {
 		return nil
 	}
-	holds := make([]*Hold, 0, l.holders.n)
+	holds := make([]*schema.Hold, 0, l.holders.n)
 	for s := l.holders.head; s != nil; s = s.next {
 		holds = append(holds, m.lend(s.claim))
 	}
@@ -115,14 +117,14 @@ func (m *Machine) Holders(name string) []*Hold {
 
 // Queue returns the waiters for a lock, in the order of its queue. This includes waiters that are
 // passed over. The caller must finish iterating before the next Apply.
-func (m *Machine) Queue(name string) iter.Seq[*Wait] {
-	return func(yield func(*Wait) bool) {
+func (m *Machine) Queue(name string) iter.Seq[*schema.Wait] {
+	return func(yield func(*schema.Wait) bool) {
 		l := m.locks.get(name)
 		if l == nil {
 			return
 		}
 		for s, aside := l.queue.head, l.aside.head; s != nil || aside != nil; {
-			var w *Wait
+			var w *schema.Wait
 			if s == nil || aside != nil && byRank(aside.claim, s.claim) < 0 {
 				w, aside = aside.claim.wait, aside.next
 			} else {
@@ -137,17 +139,17 @@ func (m *Machine) Queue(name string) iter.Seq[*Wait] {
 }
 
 // Place returns the position of a waiter in the [Machine.Queue] of one of its locks, counted from 1.
-func (m *Machine) Place(w *Wait, name string) int {
+func (m *Machine) Place(w *schema.Wait, name string) int {
 	l := m.locks.get(name)
 	if l == nil {
 		return 0
 	}
-	return l.queue.tree.ahead(w.rank()) + l.aside.tree.ahead(w.rank()) + 1
+	return l.queue.tree.ahead(w.Rank()) + l.aside.tree.ahead(w.Rank()) + 1
 }
 
 // PassedOver reports whether grants skip a waiter, because its node is disconnected or its host
 // is drained.
-func (m *Machine) PassedOver(w *Wait) bool {
+func (m *Machine) PassedOver(w *schema.Wait) bool {
 	s := m.session(w.Ask.Node)
 	return s != nil && s.node.Away || m.heldBackByDrain(&w.Request)
 }
@@ -161,8 +163,8 @@ func (m *Machine) QueueLen(name string) int {
 }
 
 // Nodes returns the incarnations that have joined and not ended, in rising order.
-func (m *Machine) Nodes() []Node {
-	nodes := make([]Node, 0, len(m.sessions))
+func (m *Machine) Nodes() []schema.Node {
+	nodes := make([]schema.Node, 0, len(m.sessions))
 	for _, s := range m.sessions {
 		nodes = append(nodes, s.node)
 	}
@@ -170,36 +172,22 @@ func (m *Machine) Nodes() []Node {
 }
 
 // Waits reports whether clients of an incarnation wait for locks.
-func (m *Machine) Waits(n Incarnation) bool {
+func (m *Machine) Waits(n schema.Incarnation) bool {
 	s := m.session(n)
 	return s != nil && len(s.waits) > 0
 }
 
 // OldestWait returns the waiter that has waited longest, or nil.
-func (m *Machine) OldestWait() *Wait {
+func (m *Machine) OldestWait() *schema.Wait {
 	if len(m.waits.claims) == 0 {
 		return nil
 	}
 	return m.byTicket.first().claim.wait
 }
 
-// Counts are the sizes of the table.
-type Counts struct {
-	Locks  int // held or waited for
-	Holds  int
-	Waits  int
-	Nodes  int     // open incarnations
-	Orders int     // open orders
-	Order  OrderID // the highest id so far
-	Ended  OrdersEnded
-	Fence  Fence  // the highest fence so far
-	Ticket Ticket // the highest ticket so far
-	Floor  uint64 // fences and tickets given out since the last [Machine.Recover] are above this number
-}
-
 // Counts returns the sizes of the table.
-func (m *Machine) Counts() Counts {
-	return Counts{
+func (m *Machine) Counts() schema.Counts {
+	return schema.Counts{
 		Locks: m.locks.n, Holds: len(m.holds.claims), Waits: len(m.waits.claims),
 		Nodes: len(m.sessions), Orders: len(m.orders.open), Order: m.orders.last, Ended: m.orders.ended, Fence: m.fence, Ticket: m.ticket,
 		Floor: m.floor,

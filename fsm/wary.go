@@ -1,21 +1,21 @@
 package fsm
 
-import "fmt"
+import (
+	"fmt"
 
-// This file has the rule for the break of a living holder: see Wary breaks in the package comment.
-
-// formatWary is the first format with Break.Wary.
-const formatWary = 15
+	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // seesAlive reports whether a node, a pidstatd or a tie would have reported the end of the holder.
-func (m *Machine) seesAlive(h *Hold) bool {
-	if !h.Autounlock || h.Suspended != nil || h.reserved() || h.Stranded() || h.Unsure() != "" {
+func (m *Machine) seesAlive(h *schema.Hold) bool {
+	if !h.Autounlock || h.Suspended != nil || h.IsReserved() || h.Stranded() || h.Unsure() != "" {
 		return false
 	}
 	o := h.Process.Origin()
-	_, watches := m.records.sightOf(h)
+	_, watches := m.records.SightOf(h)
 	// An unwatched origin gets a record only if one of its holds needs a watcher.
-	sightIsKnown := m.records.Find(o) != nil || h.NeedsWatcher() || m.sites.hasBoot(o.BootID())
+	sightIsKnown := m.records.Find(o) != nil || h.NeedsWatcher() || m.sites.HasBoot(o.BootID())
 	return watches && sightIsKnown
 }
 
@@ -25,16 +25,16 @@ func (m *Machine) noticeBreak(c *claim, by string, wary bool) {
 	spares := wary && m.seesAlive(&h)
 	isOutlived := h.Ending != nil && h.Ending.Outlived
 	switch {
-	case h.takesNotice(CauseBroken), isOutlived && !spares:
-		m.beginEnding(c, Ending{Cause: CauseBroken, By: by, Wary: wary})
+	case takesNotice(&h, schema.CauseBroken), isOutlived && !spares:
+		m.beginEnding(c, schema.Ending{Cause: schema.CauseBroken, By: by, Wary: wary})
 	case h.Ending.Wary && !wary:
-		h.Ending = &Ending{Cause: CauseBroken, By: h.Ending.By, At: h.Ending.At}
+		h.Ending = &schema.Ending{Cause: schema.CauseBroken, By: h.Ending.By, At: h.Ending.At}
 		m.replaceHold(c, &h)
 	}
 }
 
 // outlivesBreak reports whether a broken hold stays, although its time is over.
-func (m *Machine) outlivesBreak(h *Hold) bool {
+func (m *Machine) outlivesBreak(h *schema.Hold) bool {
 	return h.Ending.Wary && !h.Ending.Outlived && m.seesAlive(h)
 }
 
@@ -46,7 +46,7 @@ func (m *Machine) awaitHolder(c *claim) {
 
 // Survivor returns f and its holder's host if that holder lives on after its notice, and so keeps the lock.
 // Otherwise it returns those of such a guest, or 0.
-func (m *Machine) Survivor(f Fence, now Millis) (_ Fence, host string) {
+func (m *Machine) Survivor(f schema.Fence, now schema.Millis) (_ schema.Fence, host string) {
 	c := m.holds.byKey.get(uint64(f))
 	if c != nil && m.survives(c.hold, now) {
 		return f, c.hold.Process.Host
@@ -61,7 +61,7 @@ func (m *Machine) Survivor(f Fence, now Millis) (_ Fence, host string) {
 }
 
 // survives does not wait for the mark Outlived, which a Failover may delay.
-func (m *Machine) survives(h *Hold, now Millis) bool {
+func (m *Machine) survives(h *schema.Hold, now schema.Millis) bool {
 	e := h.Ending
 	if e == nil || h.GivingWay() {
 		return false
@@ -71,7 +71,7 @@ func (m *Machine) survives(h *Hold, now Millis) bool {
 	return e.Outlived || isLate && m.seesAlive(h)
 }
 
-func (h *Hold) untoldText() string {
+func untoldText(h *schema.Hold) string {
 	return fmt.Sprintf("%s stays held, because a break cannot stop its holder, process %d on %s: end that process, or add --now to let the next job run beside it",
-		brief(h.Locks[0]), h.Process.PID, brief(h.Process.Host))
+		wire.Brief(h.Locks[0]), h.Process.PID, wire.Brief(h.Process.Host))
 }

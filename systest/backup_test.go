@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -57,7 +58,7 @@ func (v *vault) fill(file string, holds int) contents {
 	v.t.Helper()
 	m := fsm.New()
 	for i := range holds {
-		m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.Acquire{Owner: fmt.Sprint("owner", i), Locks: []string{fmt.Sprint("lock/", i)}}}}})
+		m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.Acquire{Owner: fmt.Sprint("owner", i), Locks: []string{fmt.Sprint("lock/", i)}}}}})
 	}
 	must(v.t, backup.Save(v.path(file), backup.Header{Cluster: strings.Repeat("a", 32)}, m.Snapshot()))
 	return v.contents("inspect " + file)

@@ -10,12 +10,12 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// These tests upgrade clusters whose format is below fsm.OldestFormat.
+// These tests upgrade clusters whose format is below schema.OldestFormat.
 
 // oldCluster starts three servers and an agent of the first release, with a hold of the lock "kept".
 func oldCluster(t *testing.T) (f *farm.Farm, program string) {
@@ -62,7 +62,7 @@ func TestOldClusterIsUpgradedWithAMajorityOfItsServers(t *testing.T) {
 	}
 	testwait.Within(t, grantTime, "the new format", func() error {
 		s, err := f.Nodes[0].Status(t.Context())
-		if err != nil || s.Format < fsm.OldestFormat {
+		if err != nil || s.Format < schema.OldestFormat {
 			return fmt.Errorf("format %d, %v", s.Format, err)
 		}
 		return nil

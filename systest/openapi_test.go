@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -159,7 +159,7 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 	f := start(t, farm.Options{Servers: 3, Agents: 1})
 	server, agent := f.Nodes[0], f.Nodes[3]
 	testwait.Within(t, grantTime, "the latest format", func() error {
-		if s, err := server.Status(t.Context()); err != nil || s.Format < fsm.LatestFormat {
+		if s, err := server.Status(t.Context()); err != nil || s.Format < schema.LatestFormat {
 			return fmt.Errorf("format %d, %v", s.Format, err)
 		}
 		return nil

@@ -20,8 +20,8 @@ import (
 // plantedBugs has two bugs, which the name of a lock sets off. It also makes snapshots frequent, and the log short.
 var plantedBugs = []overlay.Patch{
 	{
-		File: "fsm/snapshot.go", Old: "	b = appendStrings(b, h.Locks)\n",
-		New: "	b = appendStrings(b, h.Locks)\n	if h.Locks[0] == \"misencoded\" {\n		b = append(b, 0xff)\n	}\n",
+		File: "fsm/schema/records_codec.go", Old: "	b = wire.AppendStrings(b, h.Locks)\n",
+		New: "	b = wire.AppendStrings(b, h.Locks)\n	if h.Locks[0] == \"misencoded\" {\n		b = append(b, 0xff)\n	}\n",
 	},
 	{File: "fsm/grant.go", Old: "	m.fence++\n", New: "	m.fence++\n	if locks[0] == \"poison\" {\n		panic(\"planted\")\n	}\n"},
 	{File: "cluster/config.go", Old: "c.SnapshotBytes = 64 << 20", New: "c.SnapshotBytes = 16 << 10"},

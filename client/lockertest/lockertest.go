@@ -16,7 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -125,7 +125,7 @@ func (s *Server) Setenv(t testing.TB) {
 func (s *Server) Break(name string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), stepTime)
 	defer cancel()
-	res, err := s.node.Submit(ctx, fsm.Break{Locks: []string{name}, By: "lockertest", Now: true})
+	res, err := s.node.Submit(ctx, schema.Break{Locks: []string{name}, By: "lockertest", Now: true})
 	if err == nil && len(res.Broken) == 0 {
 		return fmt.Errorf("cannot break the lock %q: it is not held", name)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 var (
@@ -23,10 +24,10 @@ var (
 func sample(tb testing.TB) (*fsm.Machine, []byte) {
 	tb.Helper()
 	m := fsm.New()
-	m.Apply(fsm.Entry{Now: 10, Proposals: []fsm.Proposal{
-		{Command: fsm.UseFormat{Format: fsm.FormatPauses}},
-		{Command: fsm.Acquire{Owner: "ann", Locks: []string{"caf\xe9"}}},
-		{Command: fsm.Pause{Name: "db/"}},
+	m.Apply(schema.Entry{Now: 10, Proposals: []schema.Proposal{
+		{Command: schema.UseFormat{Format: schema.FormatPauses}},
+		{Command: schema.Acquire{Owner: "ann", Locks: []string{"caf\xe9"}}},
+		{Command: schema.Pause{Name: "db/"}},
 	}})
 	var b bytes.Buffer
 	if err := Write(&b, header, m.Snapshot()); err != nil {

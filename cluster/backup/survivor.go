@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Survivor is the data of a stopped server whose cluster has lost its majority for good. No
@@ -137,7 +138,7 @@ func (s *Survivor) replay(stores *raftstore.Stores, before uint64) (servers raft
 				continue
 			}
 			err, failed := r.Apply(&l).(error)
-			if errors.Is(err, fsm.ErrNewer) {
+			if errors.Is(err, schema.ErrNewer) {
 				return servers, err
 			}
 			if failed {

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -19,23 +20,23 @@ var callGoals = []string{
 
 // judgeEvidence checks that a command which frees locks rests on a call that has succeeded. It sees the holds as they
 // were before the entry. So no write has to be pending, and no job has to work, for a mistake to show.
-func (f *fates) judgeEvidence(m *fsm.Machine, e fsm.Entry) {
+func (f *fates) judgeEvidence(m *fsm.Machine, e schema.Entry) {
 	for _, p := range e.Proposals {
 		switch c := p.Command.(type) {
-		case fsm.ProcessGone:
+		case schema.ProcessGone:
 			for _, fence := range c.Fences {
 				if h := f.holds[fence]; h != nil && h.stands() && m.Hold(fence) == nil {
 					h.findCause(e)
 					f.judgeSync(h)
 				}
 			}
-		case fsm.HangUp:
+		case schema.HangUp:
 			for _, h := range f.recentHolds(time.Now()) {
 				if h.stands() && h.Ask == c.Ask {
 					f.judgeSync(h)
 				}
 			}
-		case fsm.Forget:
+		case schema.Forget:
 			for _, o := range c.Origins {
 				if k := f.kernels[o.BootID()]; c.By == "power-off" && k != nil && k == k.host.kernel {
 					f.fail("", "UNPROTECTED: %s counts as switched off, but still runs", k.host)
@@ -66,7 +67,7 @@ func (j *fateJob) mayStayUnsaved() bool {
 	h := j.hold()
 	dependsOnDrain := j.has("preemptible") || j.host.upgradeAt > 0 // in the released format, only --keep-unsaved keeps a job
 	mayBeEnded := dependsOnDrain && !h.Details().MayStay
-	mayRunOn := h.Ending == nil || h.Ending.Cause == fsm.CauseDrained && !mayBeEnded
+	mayRunOn := h.Ending == nil || h.Ending.Cause == schema.CauseDrained && !mayBeEnded
 	return h.stands() && mayRunOn
 }
 

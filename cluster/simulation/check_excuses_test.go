@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/transport"
@@ -67,8 +67,8 @@ var overlapExcuses = []excuse{
 		}
 		waited := h.hasHadItsNotice() || h.released && j.hasAwaitedSurvivors(h)
 		hasExpired := j.lease && j.late() // by its own clock; after an earlier loss, that is no news
-		isGivenUp, isOverrun := h.endedByOwnLimit() && waited, h.endedBy(fsm.CauseBroken) && h.hasHadItsNotice()
-		return h.endedBy(fsm.CauseLease) || hasExpired || isGivenUp || isOverrun
+		isGivenUp, isOverrun := h.endedByOwnLimit() && waited, h.endedBy(schema.CauseBroken) && h.hasHadItsNotice()
+		return h.endedBy(schema.CauseLease) || hasExpired || isGivenUp || isOverrun
 	}},
 	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
 		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool { return p.Barred && j.couldNotPin(habit.born, h) })
@@ -80,14 +80,14 @@ var overlapExcuses = []excuse{
 	}},
 	cannotRun,
 	{guarantees, "works on after the end of its [notice](libraries.md#notice), or is cut off and misses the notice", func(j *fateJob, h *holdFate) bool {
-		replaced := h.endedBy(fsm.CauseReplaced) && !j.request.Awaited
+		replaced := h.endedBy(schema.CauseReplaced) && !j.request.Awaited
 		hasNotice := h.isBroken() || h.endedByOwnLimit() || replaced
 		missesNotice := hasNotice && h.hasHadItsNotice() && j.couldNotFollow(&j.task.hindered, h.toldToEnd())
-		missesLease := h.endedBy(fsm.CauseLease) && j.couldNotFollow(&j.task.stood, h.renewed.Add(j.terms.Lease*8/10)) // its own clock tells it
+		missesLease := h.endedBy(schema.CauseLease) && j.couldNotFollow(&j.task.stood, h.renewed.Add(j.terms.Lease*8/10)) // its own clock tells it
 		return j.library && (missesNotice || missesLease)
 	}},
 	{"reference/libraries.md", "The program's own release, and the end of a lease, free the lock in any case", func(j *fateJob, h *holdFate) bool {
-		return j.library && j.wrapper.dead && h.endedBy(fsm.CauseLease)
+		return j.library && j.wrapper.dead && h.endedBy(schema.CauseLease)
 	}},
 	{guarantees, "A job that is pinned or has no failover is broken or reaches its time limit, while lockersh is stopped or cut off", func(j *fateJob, h *holdFate) bool {
 		cannotPause := !j.failover || h.Pin.Pinned
@@ -141,7 +141,7 @@ var (
 	bothKilled = excuse{evidencePage, "are both gone, and the last of them was killed", func(j *fateJob, h *holdFate) bool {
 		anchored := slices.ContainsFunc(j.anchors, (*fateAnchor).isWatched) && h.reportedDead
 		isNoted := h.Stranded() || h.Details().Outside != "" && h.reportedDead
-		stranded := j.work.container.exists() && isNoted && !h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
+		stranded := j.work.container.exists() && isNoted && !h.endedBy(schema.CauseBroken, schema.CauseLimit, schema.CauseLease)
 		isFreed := h.Stranded() && h.metBreak // at once, and with the cause of an earlier notice
 		mayEnd := isFreed || !stranded && j.hasOrdinaryEnd(h)
 		return !j.library && j.reaper() == nil && j.reaperKilled && !anchored && mayEnd
@@ -164,7 +164,7 @@ var (
 var writeExcuses = []excuse{
 	{guarantees, "The job or its site has [accepted that risk]", func(j *fateJob, h *holdFate) bool {
 		accepts := j.lease || j.failover && j.terms.AcceptsLateWrites
-		expired := h.endedBy(fsm.CauseLease) && !h.released // by its own clock, so lockersh has stopped waiting
+		expired := h.endedBy(schema.CauseLease) && !h.released // by its own clock, so lockersh has stopped waiting
 		isOver := h.endedInSilence() || expired
 		return accepts && isOver
 	}},
@@ -177,7 +177,7 @@ var writeExcuses = []excuse{
 		return j.failsOverUnpinned(h) && !isWhole
 	}},
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten, while the file server is out of reach", func(j *fateJob, h *holdFate) bool {
-		isDue := h.endedBy(fsm.CauseBroken, fsm.CauseLimit) && h.hasHadItsNotice()
+		isDue := h.endedBy(schema.CauseBroken, schema.CauseLimit) && h.hasHadItsNotice()
 		hasCause := h.forgotten || isDue
 		return hasCause && !h.released && j.pending.hasBeenSo(h.ended)
 	}},
@@ -192,7 +192,7 @@ var writeExcuses = []excuse{
 func afterSync(e excuse) excuse {
 	applies := e.applies
 	e.applies = func(j *fateJob, h *holdFate) bool {
-		needsSync := j.has("files") && h.pinnedByWrites && h.cause == fsm.CauseProcessGone
+		needsSync := j.has("files") && h.pinnedByWrites && h.cause == schema.CauseProcessGone
 		isSettled := !needsSync || j.work.writes.synced || j.host.clone != nil
 		return applies(j, h) && isSettled
 	}
@@ -202,7 +202,7 @@ func afterSync(e excuse) excuse {
 // lossExcuses let the cluster take the lock from a job that has work left.
 var lossExcuses = []excuse{
 	{guarantees, "The holder is silent, and another job wants the lock", func(j *fateJob, h *holdFate) bool {
-		return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && !j.deservesMoreTime(j)
+		return h.cause == schema.CauseFailover && j.failover && j.wasSilentForTerm() && !j.deservesMoreTime(j)
 	}},
 	{lockershPage, "the whole time starts again when the first of them returns", func(j *fateJob, h *holdFate) bool {
 		term := j.terms.Failover // the table has not relied on that return at once, because the operator held the waiter back
@@ -219,25 +219,25 @@ var lossExcuses = []excuse{
 		})
 	}},
 	{guarantees, "The lease or the [time limit](#time-limits) runs out", func(j *fateJob, h *holdFate) bool {
-		isReleased := h.released || j.releases && h.cause == fsm.CauseOwner // such a hold stays for its guests
-		endsBy := func(c fsm.Cause) bool { return h.cause == c || isReleased && h.endedBy(c) }
-		leaseEnds, limitEnds := endsBy(fsm.CauseLease) && j.mayLoseLease(), endsBy(fsm.CauseLimit) && j.hasReachedLimit()
+		isReleased := h.released || j.releases && h.cause == schema.CauseOwner // such a hold stays for its guests
+		endsBy := func(c schema.Cause) bool { return h.cause == c || isReleased && h.endedBy(c) }
+		leaseEnds, limitEnds := endsBy(schema.CauseLease) && j.mayLoseLease(), endsBy(schema.CauseLimit) && j.hasReachedLimit()
 		return leaseEnds || limitEnds
 	}},
-	{guarantees, "A user [breaks the lock]", func(_ *fateJob, h *holdFate) bool { return h.cause == fsm.CauseBroken && h.broken }},
+	{guarantees, "A user [breaks the lock]", func(_ *fateJob, h *holdFate) bool { return h.cause == schema.CauseBroken && h.broken }},
 	{guarantees, "[newer job replaces]", func(j *fateJob, h *holdFate) bool {
-		return h.cause == fsm.CauseReplaced && j.request.Replace && j.hasRival(func(r *fateJob) bool { return r.request.Replace && !r.isOlderThan(j) })
+		return h.cause == schema.CauseReplaced && j.request.Replace && j.hasRival(func(r *fateJob) bool { return r.request.Replace && !r.isOlderThan(j) })
 	}},
 	parentHasEnded, isReclaimed,
 	{guarantees, "The host is [forgotten or switched off]", func(j *fateJob, h *holdFate) bool {
 		return h.forgotten && j.hostSilence().divideLast(settleTime).longestAffected > shortestRecovery+time.Second
 	}},
 	{lockershPage, "to a higher priority after this time", func(j *fateJob, h *holdFate) bool {
-		return h.cause == fsm.CausePreempted && j.has("preemptible") && j.hasHeldFor(fateMinRun) && j.mustMakeRoom()
+		return h.cause == schema.CausePreempted && j.has("preemptible") && j.hasHeldFor(fateMinRun) && j.mustMakeRoom()
 	}},
 	{lockershPage, "and to `lockctl drain --move`", func(j *fateJob, h *holdFate) bool {
 		givesWay := j.has("preemptible") || j.saves
-		return h.cause == fsm.CauseDrained && givesWay && j.host.drained.wasSo(h.lost, h.lost)
+		return h.cause == schema.CauseDrained && givesWay && j.host.drained.wasSo(h.lost, h.lost)
 	}},
 	{lockershPage, "an administrator has [saved the job]", func(j *fateJob, h *holdFate) bool { return j.saved && h.endedBySuspension }},
 }
@@ -378,7 +378,7 @@ func (j *fateJob) hasOrdinaryEnd(h *holdFate) bool {
 		hasNeighbour := j.hasRival(func(r *fateJob) bool { return r.host == j.host })
 		return hasNode(j) || j.host.hasPidstatd() || hasNeighbour || j.wrapper.isFirst
 	}
-	return h.hasFailedOver() || h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease)
+	return h.hasFailedOver() || h.endedBy(schema.CauseBroken, schema.CauseLimit, schema.CauseLease)
 }
 
 func (j *fateJob) failsOverUnpinned(h *holdFate) bool {
@@ -429,7 +429,7 @@ func (j *fateJob) wasSilentForTerm() bool {
 // failsOverTo reports whether the job was silent, and this entry has given its lock to a job that meets a condition.
 func (j *fateJob) failsOverTo(h *holdFate, condition func(*fateJob) bool) bool {
 	isNext := func(r *fateJob) bool { return r.hasHad((*holdFate).isNew) && condition(r) }
-	return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && j.hasRival(isNext)
+	return h.cause == schema.CauseFailover && j.failover && j.wasSilentForTerm() && j.hasRival(isNext)
 }
 
 // deservesMoreTime reports whether each waiter has only just come, or has just returned from the same outage.
@@ -470,7 +470,7 @@ func (j *fateJob) hasLostParent() bool {
 		return false
 	}
 	hasEnded := p.ended && (p.releases || !p.reserves())
-	hasReleased := p.releases && p.hold().cause == fsm.CauseOwner // a process of the parent may survive that
+	hasReleased := p.releases && p.hold().cause == schema.CauseOwner // a process of the parent may survive that
 	return hasEnded || hasReleased || !p.hold().lost.IsZero() || p.hasLostParent()
 }
 

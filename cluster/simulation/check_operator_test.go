@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // This file has the promises of an operator's commands. A command counts from its log entry. Everything here needs f.mu.
@@ -30,27 +31,27 @@ func newOperatorHistory() operatorHistory {
 }
 
 // judgeCommands is called before the judge sees the events of the entry.
-func (f *fates) judgeCommands(m *fsm.Machine, e fsm.Entry, o fsm.Outcome) {
-	var cancelled []fsm.Ticket
+func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) {
+	var cancelled []schema.Ticket
 	for i, p := range e.Proposals {
 		f.reached["command "+reflect.TypeOf(p.Command).Name()] = true
 		result := o.Results[i]
-		if result.Code != fsm.Done {
+		if result.Code != schema.Done {
 			continue
 		}
 		switch c := p.Command.(type) {
-		case fsm.Reclaim:
+		case schema.Reclaim:
 			f.judgeReclaim(func(h *holdFate) bool { return h.isUnder(c) })
-		case fsm.ReclaimSlots:
+		case schema.ReclaimSlots:
 			f.judgeReclaim(func(h *holdFate) bool { return h.HasSlot(c.Lock, c.Slots...) })
-		case fsm.Cancel:
+		case schema.Cancel:
 			cancelled = append(cancelled, c.Tickets...)
-		case fsm.Extend:
+		case schema.Extend:
 			f.noteExtension(f.holds[c.Pass.Fence], time.Duration(c.For)*time.Millisecond)
-		case fsm.Dismiss:
+		case schema.Dismiss:
 			f.dismissals = append(f.dismissals, dismissal{c, time.Now()})
 			clear(f.judgedCalls) // the monitor asks about all jobs again
-		case fsm.DropSchedules:
+		case schema.DropSchedules:
 			f.noteUnscheduled(c, result.Locks)
 		}
 	}
@@ -58,11 +59,11 @@ func (f *fates) judgeCommands(m *fsm.Machine, e fsm.Entry, o fsm.Outcome) {
 	f.judgeExtensions(m)
 }
 
-func (h *holdFate) isUnder(c fsm.Reclaim) bool {
+func (h *holdFate) isUnder(c schema.Reclaim) bool {
 	switch c.Scope {
-	case fsm.ScopeHost:
+	case schema.ScopeHost:
 		return h.job.host.name == c.Name
-	case fsm.ScopeLock:
+	case schema.ScopeLock:
 		return slices.Contains(h.Locks, c.Name)
 	}
 	return slices.ContainsFunc(h.Locks, func(lock string) bool { return strings.HasPrefix(lock, c.Name) })
@@ -101,14 +102,14 @@ var isReclaimed = excuse{lockctlPage, "whose failover time has passed", func(j *
 	r := j.host.reclaims[h]
 	wasWanted := !j.takesSlots() && !j.deservesMoreTime(j.line()[0]) // a waiter for its parent's lock gives a plain guest its head start
 	hadHeadStart := time.Since(r.first) >= 2500*time.Millisecond || wasWanted
-	return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && r.latest.Equal(time.Now()) && hadHeadStart
+	return h.cause == schema.CauseFailover && j.failover && j.wasSilentForTerm() && r.latest.Equal(time.Now()) && hadHeadStart
 }}
 
 // judgeCancelled wants exactly the chosen waiters out of the queues.
-func (f *fates) judgeCancelled(m *fsm.Machine, chosen []fsm.Ticket, events []fsm.Event) {
+func (f *fates) judgeCancelled(m *fsm.Machine, chosen []schema.Ticket, events []schema.Event) {
 	for _, e := range events {
 		p := f.processOf(e.Process)
-		if p == nil || e.Cause != fsm.CauseCancelled {
+		if p == nil || e.Cause != schema.CauseCancelled {
 			continue
 		}
 		if !slices.Contains(chosen, e.Ticket) {
@@ -161,7 +162,7 @@ func (f *fates) judgeExtensions(m *fsm.Machine) {
 }
 
 type dismissal struct {
-	fsm.Dismiss
+	schema.Dismiss
 	at time.Time
 }
 
@@ -195,7 +196,7 @@ func (f *fates) isSilenced(lock string) bool {
 }
 
 // noteUnscheduled takes the locks that lockctl unschedule has printed.
-func (f *fates) noteUnscheduled(c fsm.DropSchedules, locks []string) {
+func (f *fates) noteUnscheduled(c schema.DropSchedules, locks []string) {
 	for _, h := range f.holds {
 		if !c.DryRun && h.over && strings.HasPrefix(h.job.lock, c.Prefix) && overlap(h.Locks, locks) {
 			f.unscheduled[h.job] = true

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/internal/settings/explain"
@@ -49,7 +49,7 @@ func (f *fates) judgeProgress(j *fateJob) {
 	alone := !j.library && j.wrapper.lives() != j.shepherd.lives()
 	limit(pinTime, steady && couldFailOver && j.pins(), "UNPROTECTED: %s cannot be paused, and its hold could fail over")
 	limit(pinTime, steady && couldFailOver && j.writesMustPin(), "LATE WRITE: %s is seen writing, and its hold could fail over")
-	limit(settleTime, steady && (couldResume || h.Contact != fsm.ContactFresh), "STUCK: %s stays paused or late")
+	limit(settleTime, steady && (couldResume || h.Contact != schema.ContactFresh), "STUCK: %s stays paused or late")
 	limit(settleTime, steady && alone && f.processOf(h.Process) != j.decoy, "STUCK: the hold of %s does not move to a decoy")
 	limit(settleTime, steady && alone && j.holds() && h.KeptBy() == "", "STUCK: the hold of %s does not name the rest of its job")
 	limit(settleTime, steady && j.lacksAnchor(), "UNPROTECTED: %s has no anchor beside its node")
@@ -58,7 +58,7 @@ func (f *fates) judgeProgress(j *fateJob) {
 	now := time.Now()
 	leader, nodeIsAway := f.leader(), j.host.node == nil || j.host.brokenLinks() == fateServers
 	leaderWorks := leader != nil && !leader.hindered.affects(now, now)
-	limit(settleTime, keeps && h.Contact == fsm.ContactWatched && nodeIsAway && leaderWorks, "STUCK: the leader vouches for %s without its node")
+	limit(settleTime, keeps && h.Contact == schema.ContactWatched && nodeIsAway && leaderWorks, "STUCK: the leader vouches for %s without its node")
 
 	hostInContact := !j.host.hindered.affects(now, now) && !j.task.unreachable.affects(now, now)
 	standsIn := w.stopStandIn != nil && !j.isMute() && j.stops == 0

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
@@ -85,7 +85,7 @@ var repeatExcuses = []excuse{
 	{lockershPage, "a run counts only when lockersh has reported the status 0", func(j *fateJob, _ *holdFate) bool {
 		r := j.charge.ran
 		h, hostIsUp := r.hold(), r.host.kernel == r.wrapper.kernel
-		keptLock := h.lost.IsZero() || h.cause == fsm.CauseProcessGone
+		keptLock := h.lost.IsZero() || h.cause == schema.CauseProcessGone
 		end, reliesOnNode := cmp.Or(r.vanished, time.Now()), !r.request.Retry && hasNode(r)
 		triesBriefly := r.library || r.lease || r.hasReachedLimit() || reliesOnNode // no shepherd goes on with its release
 		gaveUp := triesBriefly && r.task.hindered.affects(end.Add(-holder.ReleaseTime), end)
@@ -127,7 +127,7 @@ func (j *fateJob) wantsWholeLock() bool {
 
 // isQueued is false for --try, which takes no place, and for a waiter that has yet to hear that its time is over.
 func (j *fateJob) isQueued() bool {
-	isDropped := j.waitCause == fsm.CauseReplaced || j.waitCause == fsm.CauseUnfit || j.isDropped() // judgeRefusal asks for the reason
+	isDropped := j.waitCause == schema.CauseReplaced || j.waitCause == schema.CauseUnfit || j.isDropped() // judgeRefusal asks for the reason
 	hasAnswer := j.granted || j.skipped || j.task.cancelled || isDropped
 	return j.waits() && !hasAnswer && !j.moved && !j.request.Try && !j.hasWaitedEnough()
 }

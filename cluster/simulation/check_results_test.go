@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // This file compares lockctl jobs --lock LOCK --job NAME --check with the work that the calls of that name have done.
@@ -49,7 +50,7 @@ func (j *fateJob) firstAttempt() *fateJob {
 // isShownAs compares a call without a name with a failure in the list of jobs.
 func (j *fateJob) isShownAs(r api.Record) bool {
 	if r.Fence != 0 {
-		return j.host.holds[fsm.Fence(r.Fence)].job == j
+		return j.host.holds[schema.Fence(r.Fence)].job == j
 	}
 	return r.Job == "" && j.unnamedCall() == fmt.Sprintln(r.Host, r.User, r.Command)
 }
@@ -109,7 +110,7 @@ func (j *fateJob) hasDoneItsWork() bool { return j.hasSucceeded() && !j.noRun }
 func (j *fateJob) isUnwanted() bool {
 	newer := j.host.allJobs[slices.Index(j.host.allJobs, j)+1:]
 	hasNext := slices.ContainsFunc(newer, func(next *fateJob) bool { return next.task == j.task })
-	isDropped := j.skipped || j.waitCause == fsm.CauseCancelled || j.waitCause == fsm.CauseReplaced || j.isRefusedWith(client.ErrSkipped, client.ErrReplaced, client.ErrBusy)
+	isDropped := j.skipped || j.waitCause == schema.CauseCancelled || j.waitCause == schema.CauseReplaced || j.isRefusedWith(client.ErrSkipped, client.ErrReplaced, client.ErrBusy)
 	asksAgain := j.noRun && hasNext
 	return j.began.IsZero() && isDropped || asksAgain
 }
@@ -134,9 +135,9 @@ func (j *fateJob) closedAt() time.Time {
 }
 
 // noteLostWaiters is needed because a waiter that was passed over has no event when its node gives it up.
-func (f *fates) noteLostWaiters(m *fsm.Machine, e fsm.Entry) {
+func (f *fates) noteLostWaiters(m *fsm.Machine, e schema.Entry) {
 	for _, p := range e.Proposals {
-		c, _ := p.Command.(fsm.GiveUp)
+		c, _ := p.Command.(schema.GiveUp)
 		isRecord := func(r *fsm.JobResult) bool { return r.Request != 0 && r.Failure.Owner == c.Owner }
 		if !c.Lost || !slices.ContainsFunc(m.Results(c.Locks[0]), isRecord) {
 			continue
@@ -151,7 +152,7 @@ func (f *fates) noteLostWaiters(m *fsm.Machine, e fsm.Entry) {
 }
 
 // noteFailedCall goes by the owner, because the event has no process if the waiter has left the queue before.
-func (f *fates) noteFailedCall(e fsm.Event) {
+func (f *fates) noteFailedCall(e schema.Event) {
 	for _, j := range f.allJobs {
 		if j.owner == e.Owner && !j.has("program") {
 			j.endsAtReports = append(j.endsAtReports, f.countEnded())
@@ -381,13 +382,13 @@ const hopsToNode = 4
 
 // unseenEndExcuses let the check say OK although the call's work is undone.
 var unseenEndExcuses = []excuse{
-	{lockctlPage, "The run has failed, but opens no failure", func(_ *fateJob, h *holdFate) bool { return h.cause == fsm.CauseReplaced }},
+	{lockctlPage, "The run has failed, but opens no failure", func(_ *fateJob, h *holdFate) bool { return h.cause == schema.CauseReplaced }},
 	{resultsPage, "A run has succeeded if it ends with status 0", func(j *fateJob, _ *holdFate) bool {
 		return j.feignsSuccess() || slices.ContainsFunc(j.charge.later, (*fateJob).feignsSuccess)
 	}},
 	{lockctlPage, "If no server answers, if the command line is invalid, or if the lock rules forbid the lock, only `--within` finds the job", func(j *fateJob, h *holdFate) bool {
 		wasCutOff := j.task.hindered.affects(j.vanished.Add(-failureReportTime), j.vanished)
-		isGivenBack := h.over && h.ended.Before(j.vanished) && h.cause != fsm.CauseProcessGone && h.cause != fsm.CauseUndelivered
+		isGivenBack := h.over && h.ended.Before(j.vanished) && h.cause != schema.CauseProcessGone && h.cause != schema.CauseUndelivered
 		hasLeft := isGivenBack && !j.leftQueue.After(h.ended)
 		isUnknown := j.leftQueue.IsZero() && (!j.granted || h.wasNeverAnswered())
 		isUnheard := isUnknown || hasLeft || j.task.unreachable.affects(j.vanished, j.vanished)
@@ -396,7 +397,7 @@ var unseenEndExcuses = []excuse{
 	}},
 	{lockctlPage, "its unknown result passes the check", func(j *fateJob, h *holdFate) bool {
 		hasToldStatus := j.reportsStatus() && !j.cutShort
-		endsItself := h.cause == fsm.CauseOwner || h.cause == fsm.CauseProcessGone || h.hasHarmlessCause()
+		endsItself := h.cause == schema.CauseOwner || h.cause == schema.CauseProcessGone || h.hasHarmlessCause()
 		return j.needsNoStatus() && j.library && !hasToldStatus && endsItself
 	}},
 	{lockctlPage, "A death counts as an unknown result if the cluster does not learn how the process has ended", func(j *fateJob, h *holdFate) bool {
@@ -429,10 +430,10 @@ var unseenEndExcuses = []excuse{
 	{lockctlPage, "a release without a status, or an exit with status 0 and without a release", func(j *fateJob, h *holdFate) bool {
 		isBare := !j.reportsStatus() && !j.has("exec") && !j.cutShort
 		hasGivenWay := j.has("stdio") && h.cause.GivesWay()
-		endedInTime := !j.work.besideEnded.IsZero() && j.work.besideEnded.Before(h.causes[fsm.CauseLimit])
-		onlyReleaseIsLate := endedInTime && h.cause == fsm.CauseUnreserved
-		hasMetLimit := h.endedBy(fsm.CauseLimit) && !onlyReleaseIsLate
-		endsItself := !h.endedBy(fsm.CauseBroken, fsm.CauseLease) && !hasMetLimit || h.cause == fsm.CauseOwner
+		endedInTime := !j.work.besideEnded.IsZero() && j.work.besideEnded.Before(h.causes[schema.CauseLimit])
+		onlyReleaseIsLate := endedInTime && h.cause == schema.CauseUnreserved
+		hasMetLimit := h.endedBy(schema.CauseLimit) && !onlyReleaseIsLate
+		endsItself := !h.endedBy(schema.CauseBroken, schema.CauseLease) && !hasMetLimit || h.cause == schema.CauseOwner
 		isExcusable := isBare && endsItself || hasGivenWay
 		return j.needsNoStatus() && h.released && isExcusable
 	}},
@@ -447,7 +448,7 @@ func (j *fateJob) needsNoStatus() bool { return j.jobName() == "" || j.host.upgr
 
 // wasNeverAnswered is true if only the request has got through a partition, and its call could never repeat it.
 func (h *holdFate) wasNeverAnswered() bool {
-	if h.cause != fsm.CauseUndelivered {
+	if h.cause != schema.CauseUndelivered {
 		return false
 	}
 	t := h.job.task
@@ -456,12 +457,12 @@ func (h *holdFate) wasNeverAnswered() bool {
 
 // hasEndedWithProcess knows that the event repeats the cause of an earlier notice. Some of these are failures by themselves.
 func (h *holdFate) hasEndedWithProcess() bool {
-	return h.cause == fsm.CauseProcessGone || h.reportedDead && h.hasHarmlessCause()
+	return h.cause == schema.CauseProcessGone || h.reportedDead && h.hasHarmlessCause()
 }
 
 // hasHarmlessCause reports whether the hold has got a notice after which its run can still succeed.
 func (h *holdFate) hasHarmlessCause() bool {
-	return h.cause == fsm.CauseUnreserved || h.cause.GivesWay()
+	return h.cause == schema.CauseUnreserved || h.cause.GivesWay()
 }
 
 // feignsSuccess reports whether the command has exited with 0 at a user's signal.
@@ -469,7 +470,7 @@ func (j *fateJob) feignsSuccess() bool {
 	h := j.hold()
 	endedFirst := !j.work.allEnded.IsZero() && j.work.allEnded.Sub(h.lost) <= hopsToNode*j.host.latency && !j.toldOfLoss
 	hasMissedNotice := endedFirst || j.task.hindered.affects(h.lost, h.lost)
-	onlyStatusIsLate := endedFirst && h.cause == fsm.CauseProcessGone
+	onlyStatusIsLate := endedFirst && h.cause == schema.CauseProcessGone
 	isHarmless := hasMissedNotice && h.hasHarmlessCause()
 	knowsNoLoss := h.lost.IsZero() || onlyStatusIsLate || isHarmless
 	return j.signalled && j.work.obeyed && knowsNoLoss
@@ -502,7 +503,7 @@ func (h *holdFate) hasEndedBadly() bool {
 		return false
 	}
 	j := h.job
-	isLost := j.toldOfLoss || j.keeperHasMetLimit() || h.hasOutlastedLimit() || h.endedBy(fsm.CauseBroken, fsm.CauseLimit, fsm.CauseLease, fsm.CauseFailover, fsm.CauseUnreserved)
+	isLost := j.toldOfLoss || j.keeperHasMetLimit() || h.hasOutlastedLimit() || h.endedBy(schema.CauseBroken, schema.CauseLimit, schema.CauseLease, schema.CauseFailover, schema.CauseUnreserved)
 	isKilled := (j.cutShort || j.courier.hasFailed()) && !h.succeeded
 	hasExitedWithError := j.library && j.wrapper.hasFailed() && h.reportedDead // as after an unconfirmed release
 	isLostToClone := cloneIsReboot.applies(j, h) && (j.overlapped || h.endedUnheardBesideClone())

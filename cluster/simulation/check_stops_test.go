@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // This file follows the operator's drains, pauses, stopped slots and limits, each with its times. The last two concern
@@ -46,10 +47,10 @@ func (f *fates) noteStops(m *fsm.Machine) {
 		h.drained.add(len(pauses.Covering(nil, h.name)) > 0)
 	}
 	for _, p := range pauses {
-		if p.Scope != fsm.ScopeHost {
+		if p.Scope != schema.ScopeHost {
 			f.pool(p.Name)
 		}
-		if p.Scope == fsm.ScopePrefix {
+		if p.Scope == schema.ScopePrefix {
 			for _, j := range f.jobs {
 				for _, lock := range j.locks() {
 					f.pool(lock)
@@ -72,7 +73,7 @@ func (f *fates) noteStops(m *fsm.Machine) {
 		pool.fair.add(m.Pools().Of(name).Fair)
 		pool.inOrder.add(!m.Pools().Of(name).Fair)
 		for n := range uint32(fateSlots) {
-			pool.stopped[n].add(slices.ContainsFunc(pauses.OfSlots(name), func(p fsm.Paused) bool { return p.Slot == n }))
+			pool.stopped[n].add(slices.ContainsFunc(pauses.OfSlots(name), func(p schema.Paused) bool { return p.Slot == n }))
 			pool.capped[n].add(m.Pools().PerUser(name) == n)
 		}
 	}

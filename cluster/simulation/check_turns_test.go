@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // This file has the rule of fair pools, and the precedence of a job that continues from a checkpoint.
@@ -17,7 +18,7 @@ func (j *fateJob) takesTurns() bool {
 
 // noteLines is called after each entry.
 func (f *fates) noteLines(m *fsm.Machine) {
-	if !slices.ContainsFunc(m.Pools(), func(p *fsm.SetSlots) bool { return p.Fair }) {
+	if !slices.ContainsFunc(m.Pools(), func(p *schema.SetSlots) bool { return p.Fair }) {
 		return
 	}
 	for _, w := range m.SnapshotOfClaims().Waits() {

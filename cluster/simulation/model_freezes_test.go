@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -56,7 +57,7 @@ func (b blow) freeze() {
 			return
 		}
 		_ = ctxtime.Sleep(b.ctx, b.lasts)
-		b.submit(fsm.OrderEnd{Order: fsm.OrderID(id), By: operator, Reason: fsm.OrderThawed})
+		b.submit(schema.OrderEnd{Order: schema.OrderID(id), By: operator, Reason: schema.OrderThawed})
 	})
 }
 
@@ -157,20 +158,20 @@ func (f *fates) judgeOrders(m *fsm.Machine) {
 	for _, o := range slices.Concat(open, closed) {
 		z := f.freezeOf(o.Spec)
 		z.nodes = len(o.Parts)
-		if o.State >= fsm.OrderThawing && z.ended.IsZero() {
+		if o.State >= schema.OrderThawing && z.ended.IsZero() {
 			z.ended = time.Now()
 			f.note("", "  table: order %d ends: %v %s", o.ID, o.Reason, o.Who)
 		}
 		allHaveFrozen := len(z.guards) == z.nodes && !slices.ContainsFunc(z.guards, func(g *fateGuard) bool { return !g.hasFrozen })
 		isOverdue := func(g *fateGuard) bool { return g.isFrozen() && time.Since(z.ended) > g.task.Lease+reactionTime }
 		switch {
-		case o.State == fsm.OrderFrozen && !allHaveFrozen:
+		case o.State == schema.OrderFrozen && !allHaveFrozen:
 			f.fail("", "WRONG NEWS: order %d counts as frozen, but a node has not frozen", o.ID)
-		case o.State == fsm.OrderClosed && slices.ContainsFunc(z.guards, (*fateGuard).isFrozen):
+		case o.State == schema.OrderClosed && slices.ContainsFunc(z.guards, (*fateGuard).isFrozen):
 			f.fail("", "WRONG NEWS: order %d counts as closed, but a node is still frozen", o.ID)
-		case o.State == fsm.OrderThawing && slices.ContainsFunc(z.guards, isOverdue):
+		case o.State == schema.OrderThawing && slices.ContainsFunc(z.guards, isOverdue):
 			f.fail("", "STUCK: order %d has ended, but a node stays frozen", o.ID)
-		case o.State < fsm.OrderThawing && z.hold != nil && z.hold.over:
+		case o.State < schema.OrderThawing && z.hold != nil && z.hold.over:
 			f.fail("", "STUCK: order %d outlasts the hold of %s", o.ID, z.hold.job)
 		}
 	}

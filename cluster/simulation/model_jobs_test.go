@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 )
@@ -84,14 +84,14 @@ type fateJob struct {
 	releases       bool         // it has sent its release
 	saved, moved   bool         // by lockctl checkpoint, and by lockctl restart
 	vanished       time.Time
-	leftQueue      time.Time  // the table's latest event about its wait
-	joinedLine     time.Time  // its latest entry into the line of a fair pool
-	admitted       fsm.Millis // the same, by the table's clock
-	foundLost      time.Time  // when the table has accepted a node's report that the waiter is lost
-	waitCause      fsm.Cause  // of that event
-	reportArrived  time.Time  // the table's latest record of its failure without a run
-	endsAtReports  []int      // how many holds had ended at each record of its failure without a run
-	gone           bool       // over is closed
+	leftQueue      time.Time     // the table's latest event about its wait
+	joinedLine     time.Time     // its latest entry into the line of a fair pool
+	admitted       schema.Millis // the same, by the table's clock
+	foundLost      time.Time     // when the table has accepted a node's report that the waiter is lost
+	waitCause      schema.Cause  // of that event
+	reportArrived  time.Time     // the table's latest record of its failure without a run
+	endsAtReports  []int         // how many holds had ended at each record of its failure without a run
+	gone           bool          // over is closed
 }
 
 func (j *fateJob) String() string { return j.id }
@@ -151,7 +151,7 @@ func (j *fateJob) workInProgram(h *client.Hold) (err error) {
 // forever is longer than any run of the simulation.
 const forever = 1000 * time.Hour
 
-func (j *fateJob) fence() fsm.Fence { return fsm.Fence(j.grant.Fence) }
+func (j *fateJob) fence() schema.Fence { return schema.Fence(j.grant.Fence) }
 
 // The functions below need f.mu.
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
@@ -65,7 +65,7 @@ func (k *fateKernel) halt() {
 }
 
 // processOf returns the process that the table names, or nil.
-func (f *fates) processOf(p fsm.Process) *fateProcess {
+func (f *fates) processOf(p schema.Process) *fateProcess {
 	if k := f.kernels[p.Origin().BootID()]; k != nil {
 		return k.processes[p.PID]
 	}

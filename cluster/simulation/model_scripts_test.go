@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -40,10 +40,10 @@ func (j *fateJob) runReserve() error {
 	})
 	j.awaitEnd(nil)
 	p.do(func() { j.ended, j.releases = true, true })
-	var pass fsm.Pass
-	p.do(func() { pass = fsm.Pass{Fence: j.fence(), Seal: j.hold().Details().Pass.Seal} })
+	var pass schema.Pass
+	p.do(func() { pass = schema.Pass{Fence: j.fence(), Seal: j.hold().Details().Pass.Seal} })
 	// Locker.Unreserve would spare the guests of its own process, and all jobs here share one.
-	f.submit(fsm.Unreserve{Pass: pass, By: operator})
+	f.submit(schema.Unreserve{Pass: pass, By: operator})
 	return nil
 }
 

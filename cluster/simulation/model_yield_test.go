@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
@@ -90,10 +90,10 @@ func canMove(j *fateJob) bool {
 func (b blow) move() {
 	j, to := b.job, pickOne(b.rng, b.hostsOf(agentHost))
 	j.saved = true
-	suspend := fsm.Suspend{Fence: j.fence(), By: operator, Context: "file", ContextID: "id"}
+	suspend := schema.Suspend{Fence: j.fence(), By: operator, Context: "file", ContextID: "id"}
 	b.inBackground(func() {
 		result := b.submit(suspend)
-		if result.Code != fsm.Done {
+		if result.Code != schema.Done {
 			return
 		}
 		if b.chance(2) { // otherwise the program that has saved the job is killed, and lockersh must end the job
@@ -130,7 +130,7 @@ func (f *fates) awaitEnd(j *fateJob) (hasEnded bool) {
 }
 
 // restart gives a suspended hold to a new job. The command runs before its lockersh has taken the hold over.
-func (b blow) restart(suspended fsm.Fence, h *fateHost) {
+func (b blow) restart(suspended schema.Fence, h *fateHost) {
 	var j *fateJob
 	var n *simNode
 	b.locked(func() {
@@ -142,10 +142,10 @@ func (b blow) restart(suspended fsm.Fence, h *fateHost) {
 	if j == nil {
 		return
 	}
-	process := fsm.Process{Host: h.name, Boot: j.shepherd.kernel.boot.String(), PID: j.shepherd.pid, Start: 1}
-	res, err := n.Submit(b.ctx, fsm.Resume{Fence: suspended, ContextID: "id", By: operator, Owner: j.owner, Process: process, Autounlock: true})
+	process := schema.Process{Host: h.name, Boot: j.shepherd.kernel.boot.String(), PID: j.shepherd.pid, Start: 1}
+	res, err := n.Submit(b.ctx, schema.Resume{Fence: suspended, ContextID: "id", By: operator, Owner: j.owner, Process: process, Autounlock: true})
 	b.locked(func() {
-		if err != nil || res.Code != fsm.Granted || !j.wrapper.runs() || !j.shepherd.runs() || j.cutShort {
+		if err != nil || res.Code != schema.Granted || !j.wrapper.runs() || !j.shepherd.runs() || j.cutShort {
 			j.kill()
 			return
 		}

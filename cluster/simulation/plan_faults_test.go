@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -139,16 +139,16 @@ func init() { // the faults start jobs, which refer to the list
 		{"forget", anyJob, blow.forget},
 		{"drain", anyJob, func(b blow) {
 			name := b.host.name
-			b.stopGrants(fsm.Unpause{Scope: fsm.ScopeHost, Name: name},
-				fsm.Pause{Scope: fsm.ScopeHost, Name: name, By: operator}, fsm.Vacate{Host: name, By: operator, KeepUnsaved: b.chance(2)})
+			b.stopGrants(schema.Unpause{Scope: schema.ScopeHost, Name: name},
+				schema.Pause{Scope: schema.ScopeHost, Name: name, By: operator}, schema.Vacate{Host: name, By: operator, KeepUnsaved: b.chance(2)})
 		}},
 		{"stop-slot", isInPool, func(b blow) {
-			slot := fsm.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
-			b.stopGrants(fsm.UnpauseSlots(slot), fsm.PauseSlots{PoolSlots: slot, By: operator})
+			slot := schema.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
+			b.stopGrants(schema.UnpauseSlots(slot), schema.PauseSlots{PoolSlots: slot, By: operator})
 		}},
 		{"cap", isInPool, blow.storeCap},
 		{"fair", isInPool, func(b blow) {
-			b.stopGrants(fsm.SetSlots{Lock: b.job.lock, By: operator}, fsm.SetSlots{Lock: b.job.lock, Count: fateSlots, Fair: true, By: operator})
+			b.stopGrants(schema.SetSlots{Lock: b.job.lock, By: operator}, schema.SetSlots{Lock: b.job.lock, Count: fateSlots, Fair: true, By: operator})
 		}},
 		{"max-hold", isInPool, blow.limitHolds},
 		{"pause-wait", anyJob, blow.pauseAndWait},
@@ -324,7 +324,7 @@ const operator = "operator"
 // breakHold breaks as lockctl does, and for every fourth fence as IPC::Locker does.
 func (f *fates) breakHold(h *holdFate, now bool) {
 	h.broken = true
-	c := fsm.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 1}
+	c := schema.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 1}
 	f.inBackground(func() { f.submit(c) })
 }
 
@@ -346,7 +346,7 @@ func (b blow) forget() {
 // forgetter is the operator's name in the events of forget.
 const forgetter = "administrator"
 
-func (b blow) stopGrants(undo fsm.Command, commands ...fsm.Command) {
+func (b blow) stopGrants(undo schema.Command, commands ...schema.Command) {
 	b.note("", "an operator stops grants for %v: %+v", b.lasts, commands)
 	b.unpauses = append(b.unpauses, undo)
 	b.inBackground(func() {
@@ -361,12 +361,12 @@ func (b blow) stopGrants(undo fsm.Command, commands ...fsm.Command) {
 // storeCap limits each user of a pool for a while.
 func (b blow) storeCap() {
 	lock := b.job.lock
-	limit := fsm.SetSlots{Lock: lock, Count: fateSlots, PerUser: 1 + b.rng.Uint32N(fateSlots-1), By: operator}
-	b.stopGrants(fsm.SetSlots{Lock: lock, By: operator}, limit)
+	limit := schema.SetSlots{Lock: lock, Count: fateSlots, PerUser: 1 + b.rng.Uint32N(fateSlots-1), By: operator}
+	b.stopGrants(schema.SetSlots{Lock: lock, By: operator}, limit)
 }
 
 // submit repeats an operator's command until a leader answers. It runs without f.mu.
-func (f *fates) submit(c fsm.Command) fsm.Result {
+func (f *fates) submit(c schema.Command) schema.Result {
 	for ; f.ctx.Err() == nil; _ = ctxtime.Sleep(f.ctx, time.Second) {
 		n := f.leadingNode()
 		if n == nil {
@@ -377,5 +377,5 @@ func (f *fates) submit(c fsm.Command) fsm.Result {
 			return result
 		}
 	}
-	return fsm.Result{Code: fsm.Refused}
+	return schema.Result{Code: schema.Refused}
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -31,22 +31,22 @@ func (b blow) onSomeNode(command func(context.Context, *simNode)) {
 
 // pauseAndWait is lockctl pause --wait, or lockctl drain --wait. Both repeat their reclaim.
 func (b blow) pauseAndWait() {
-	stop := pickOne(b.rng, []fsm.Unpause{
-		{Scope: fsm.ScopeHost, Name: b.host.name}, {Scope: fsm.ScopeLock, Name: b.job.lock}, {Scope: fsm.ScopePrefix, Name: b.job.lock},
+	stop := pickOne(b.rng, []schema.Unpause{
+		{Scope: schema.ScopeHost, Name: b.host.name}, {Scope: schema.ScopeLock, Name: b.job.lock}, {Scope: schema.ScopePrefix, Name: b.job.lock},
 	})
-	b.stopGrants(stop, fsm.Pause{Scope: stop.Scope, Name: stop.Name, By: operator})
-	b.repeat(fsm.Reclaim(stop))
+	b.stopGrants(stop, schema.Pause{Scope: stop.Scope, Name: stop.Name, By: operator})
+	b.repeat(schema.Reclaim(stop))
 }
 
 // stopSlotAndWait is lockctl pause --slot --wait.
 func (b blow) stopSlotAndWait() {
-	slot := fsm.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
-	b.stopGrants(fsm.UnpauseSlots(slot), fsm.PauseSlots{PoolSlots: slot, By: operator})
-	b.repeat(fsm.ReclaimSlots(slot))
+	slot := schema.PoolSlots{Lock: b.job.lock, Slots: []uint32{b.rng.Uint32N(fateSlots)}}
+	b.stopGrants(schema.UnpauseSlots(slot), schema.PauseSlots{PoolSlots: slot, By: operator})
+	b.repeat(schema.ReclaimSlots(slot))
 }
 
 // repeat submits a command once a second while the fault lasts.
-func (b blow) repeat(c fsm.Command) {
+func (b blow) repeat(c schema.Command) {
 	b.inBackground(func() {
 		for end := time.Now().Add(b.lasts); time.Now().Before(end) && b.ctx.Err() == nil; {
 			_ = ctxtime.Sleep(b.ctx, time.Second)
@@ -63,7 +63,7 @@ func (b blow) cancelWaiters() {
 		if err != nil {
 			return
 		}
-		c := fsm.Cancel{By: operator}
+		c := schema.Cancel{By: operator}
 		for _, w := range slices.Backward(table.Waits) {
 			isOnHost := onAllHosts || w.Request.Process.Host == b.host.name
 			if isOnHost && slices.Contains(w.Request.Locks, b.job.lock) {
@@ -77,16 +77,16 @@ func (b blow) cancelWaiters() {
 // extend is lockctl extend. The new end may be earlier than the old one.
 func (b blow) extend() {
 	h := b.job.hold()
-	c := fsm.Extend{Pass: fsm.Pass{Fence: h.Fence, Seal: h.Details().Pass.Seal}, For: 1 + millis(b.lasts)}
+	c := schema.Extend{Pass: schema.Pass{Fence: h.Fence, Seal: h.Details().Pass.Seal}, For: 1 + millis(b.lasts)}
 	b.inBackground(func() { b.submit(c) })
 }
 
-func millis(d time.Duration) fsm.Millis { return fsm.Millis(d.Milliseconds()) }
+func millis(d time.Duration) schema.Millis { return schema.Millis(d.Milliseconds()) }
 
 // dismiss is lockctl dismiss when the fault's time is over, so that some jobs have ended. With --for, it also comes at once.
 func (b blow) dismiss() {
 	j := b.job
-	c := fsm.Dismiss{Selection: fsm.Selection{Lock: j.lock, Prefix: b.chance(2)}, By: operator, Retired: b.chance(4)}
+	c := schema.Dismiss{Selection: schema.Selection{Lock: j.lock, Prefix: b.chance(2)}, By: operator, Retired: b.chance(4)}
 	if b.chance(3) {
 		c.User = j.user()
 	}
@@ -102,7 +102,7 @@ func (b blow) dismiss() {
 	b.submitLater(c)
 }
 
-func (b blow) submitLater(c fsm.Command) {
+func (b blow) submitLater(c schema.Command) {
 	b.after(b.lasts, func() {
 		b.note(b.job.lock, "an operator submits %T%+v", c, c)
 		b.inBackground(func() { b.submit(c) })
@@ -110,13 +110,13 @@ func (b blow) submitLater(c fsm.Command) {
 }
 
 func (b blow) unschedule() {
-	b.submitLater(fsm.DropSchedules{Prefix: b.job.lock, User: pickOne(b.rng, []string{"", b.job.user()}), By: operator, DryRun: b.chance(4)})
+	b.submitLater(schema.DropSchedules{Prefix: b.job.lock, User: pickOne(b.rng, []string{"", b.job.user()}), By: operator, DryRun: b.chance(4)})
 }
 
 // limitHolds is lockctl slots --max-hold. Half of the limits admit the jobs with --hold.
 func (b blow) limitHolds() {
-	limit := fsm.SetSlots{Lock: b.job.lock, Count: fateSlots, MaxHold: millis(pickOne(b.rng, []time.Duration{b.term, 2 * b.term})), By: operator}
-	b.stopGrants(fsm.SetSlots{Lock: b.job.lock, By: operator}, limit)
+	limit := schema.SetSlots{Lock: b.job.lock, Count: fateSlots, MaxHold: millis(pickOne(b.rng, []time.Duration{b.term, 2 * b.term})), By: operator}
+	b.stopGrants(schema.SetSlots{Lock: b.job.lock, By: operator}, limit)
 }
 
 // forgetSilent is lockctl forget --silent-for, which cron starts when the fault's time is over.

@@ -3,7 +3,7 @@ package simulation
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // This file has sequences of primitive faults that chance seldom brings together on one job. Everything here needs f.mu.
@@ -38,6 +38,6 @@ func (b blow) troubleDrain() {
 	b.follow(0, pickOne(b.rng, []string{"no-checkpoint", "no-checkpoint", "hang-checkpoint"}))
 	b.follow(0, pickOne(b.rng, []string{"no-sockets", "delay", "stop-lockersh"}))
 	b.follow(between(b.rng, 0, time.Second), pickOne(b.rng, []string{"drain", "break", "cancel", "cut"}))
-	b.stopGrants(fsm.Unpause{Scope: fsm.ScopeHost, Name: name},
-		fsm.Pause{Scope: fsm.ScopeHost, Name: name, By: operator}, fsm.Vacate{Host: name, By: operator, KeepUnsaved: true})
+	b.stopGrants(schema.Unpause{Scope: schema.ScopeHost, Name: name},
+		schema.Pause{Scope: schema.ScopeHost, Name: name, By: operator}, schema.Vacate{Host: name, By: operator, KeepUnsaved: true})
 }

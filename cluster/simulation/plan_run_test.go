@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
@@ -44,7 +44,7 @@ type fates struct {
 	ahead   int                 // how many parts of the plan are not over
 
 	soleTies []*tie.Keeper                 // for endHosts
-	unpauses []fsm.Command                 // for all grant stops so far
+	unpauses []schema.Command              // for all grant stops so far
 	freezes  []*fateFreeze                 // all orders so far
 	newcomer atomic.Pointer[gossip.Member] // the server that replaces another one
 	replaces bool                          // the replacement of a server has begun
@@ -54,7 +54,7 @@ type fates struct {
 	judged              uint64    // the index of the last log entry that the judge has seen
 	proposed, committed time.Time // that entry
 	lastTerm            uint64    // of the latest leader
-	holds               map[fsm.Fence]*holdFate
+	holds               map[schema.Fence]*holdFate
 	story               []storyLine
 	failure             *fateFailure    // the first one
 	reached             map[string]bool // goals and excuses
@@ -80,7 +80,7 @@ func runPlan(t *testing.T, plan fatePlan) (f *fates) {
 		f = &fates{
 			t: t, net: pipenet.New(), fateSettings: plan.fateSettings, epoch: time.Now(), ctx: ctx,
 			kernels: map[string]*fateKernel{}, ties: map[string]*fateTie{}, cuts: map[[2]string]int{}, traps: map[string]*trap{},
-			holds: map[fsm.Fence]*holdFate{}, reached: map[string]bool{}, upgraded: plan.upgradeAt == 0,
+			holds: map[schema.Fence]*holdFate{}, reached: map[string]bool{}, upgraded: plan.upgradeAt == 0,
 			monitor: newMonitor(), operatorHistory: newOperatorHistory(),
 		}
 		f.net.UserTimeout = transport.ClientSilence

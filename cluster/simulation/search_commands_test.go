@@ -26,7 +26,7 @@ var undrawnCommands = map[string]string{
 }
 
 func TestFatesKnowEachCommandOfTheTable(t *testing.T) {
-	known := testtable.Commands(t, "../../fsm/[^.]*.go")
+	known := testtable.Commands(t, "../../fsm/schema/[^.]*.go")
 	for _, name := range known {
 		if slices.Contains(goalCommands, name) == (undrawnCommands[name] != "") {
 			t.Errorf("add the command %s either to goalCommands, with a fault or an option that leads to it, or to undrawnCommands", name)

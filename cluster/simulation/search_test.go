@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -235,13 +235,13 @@ func (s *fateSearch) goals() (list []string) {
 		list = append(list, "fault "+fault.name)
 	}
 	// These end only waits, or the hold of a freeze, which has no job.
-	others := []fsm.Cause{fsm.CauseNodeGone, fsm.CauseSkipped, fsm.CauseUnfit, fsm.CauseOrder}
-	for cause := fsm.CauseOwner; cause.String() != "unknown"; cause++ {
+	others := []schema.Cause{schema.CauseNodeGone, schema.CauseSkipped, schema.CauseUnfit, schema.CauseOrder}
+	for cause := schema.CauseOwner; cause.String() != "unknown"; cause++ {
 		if !slices.Contains(others, cause) {
 			list = append(list, fmt.Sprint("cause ", cause))
 		}
 	}
-	if releasedFormat < fsm.LatestFormat {
+	if releasedFormat < schema.LatestFormat {
 		list = append(list, "site upgrade")
 	}
 	return append(list, "cause power-switch", "site deadlock", "site expect")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // holderNode returns the name of the node on the host of a lock's holder.
@@ -41,7 +41,7 @@ func chooseNode(holds []api.Hold, members []api.Member) (string, error) {
 	}
 	var nodes []string
 	for _, m := range members {
-		beside := func(h api.Hold) bool { return fsm.MeansHost(m.Host, cmp.Or(h.On, h.Host)) }
+		beside := func(h api.Hold) bool { return schema.MeansHost(m.Host, cmp.Or(h.On, h.Host)) }
 		if len(members) == 1 || slices.ContainsFunc(running, beside) { // a single server has no gossip, and lists no host
 			nodes = append(nodes, m.Name)
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/internal/settings/timespan"
@@ -91,7 +91,7 @@ func (p *program) printAdvice(lines []string) {
 
 // onHost keeps the holds and waiters of one host and its containers.
 func onHost(t api.Locks, host string) api.Locks {
-	means := func(name string) bool { return fsm.MeansHost(strings.TrimSpace(host), transport.FromUTF8(name)) }
+	means := func(name string) bool { return schema.MeansHost(strings.TrimSpace(host), transport.FromUTF8(name)) }
 	t.Holds = slices.DeleteFunc(t.Holds, func(h api.Hold) bool { return !means(h.Host) && !means(h.On) || h.Suspended != nil })
 	t.Waiters = slices.DeleteFunc(t.Waiters, func(w api.Waiter) bool { return !means(w.Host) && !means(w.On) })
 	return t

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -116,7 +116,7 @@ func (p *program) drainArguments(ctx context.Context, name string) string {
 // namesHost reports whether a drain of name would affect a host. A host without a domain, such as "n7", matches that
 // name with any domain, even "n7.mistyped.example". So name must also be no longer than host.
 func namesHost(name, host string) bool {
-	drained := fsm.Pauses{{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: fsm.LowerHost(strings.TrimSuffix(name, "."))}}}
+	drained := schema.Pauses{{Pause: schema.Pause{Scope: schema.ScopeHost, Name: schema.LowerHost(strings.TrimSuffix(name, "."))}}}
 	return drained.Covering(nil, host) != nil && len(drained[0].Name) <= len(host)
 }
 

@@ -92,7 +92,7 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	ask("locks", 0, `a +alice +1 +exclusive .* 1\n`, `\n  waits +bob +- +exclusive .* #1\n`)
 	ask("locks --host typo", 0, `Nothing is held`, `typo; lockctl hosts`)
 	ask("locks A", 0, `Nothing is held`, `A is not in use; did you mean a\?`)
-	// A new cluster refuses pauses until it uses fsm.FormatPauses. The first drain waits up to 3 s
+	// A new cluster refuses pauses until it uses schema.FormatPauses. The first drain waits up to 3 s
 	// for that format. On a busy machine this may be too short, so the result is ignored.
 	lockctl(t, web, "drain --host n2")
 	ask("drain n2 --wait", 1, `n2 is neither a live node nor the host of one .*; did you mean n1\?`)

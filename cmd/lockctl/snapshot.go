@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/backup"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
@@ -142,11 +143,11 @@ func (p *program) printBackup(h backup.Header, table *fsm.Machine) error {
 	if p.json {
 		return p.printJSON(struct {
 			backup.Header
-			Holds  int       `json:"holds"`
-			Waits  int       `json:"waits"`
-			Pauses int       `json:"pauses"`
-			Fence  fsm.Fence `json:"fence"`
-			Digest string    `json:"holds_digest"`
+			Holds  int          `json:"holds"`
+			Waits  int          `json:"waits"`
+			Pauses int          `json:"pauses"`
+			Fence  schema.Fence `json:"fence"`
+			Digest string       `json:"holds_digest"`
 		}{h, c.Holds, c.Waits, len(table.Pauses()), c.Fence, digest})
 	}
 	w := p.wideColumns()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -82,10 +83,10 @@ func TestWillHasAllTerms(t *testing.T) {
 // The first LOCK is granted, but its answer is lost, and the hold is broken before the second one.
 func TestGrantThatEndsUnheardIsALossOnlyForLockersh(t *testing.T) {
 	table := fsm.New()
-	ask := fsm.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: fsm.Extras{Notice: 1000}}
+	ask := schema.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: schema.Extras{Notice: 1000}}
 	var refusal string
-	for _, c := range []fsm.Command{fsm.UseFormat{Format: fsm.LatestFormat}, ask, fsm.Break{Locks: ask.Locks, By: "root"}, ask} {
-		refusal = table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}}).Results[0].Reason
+	for _, c := range []schema.Command{schema.UseFormat{Format: schema.LatestFormat}, ask, schema.Break{Locks: ask.Locks, By: "root"}, ask} {
+		refusal = table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}}).Results[0].Reason
 	}
 	var asked atomic.Bool
 	server := fakeServer(t, func(q transport.Request) []byte {

@@ -45,24 +45,24 @@ var mistakes = []mistake{
 	},
 	{
 		"vouch-never-lost", "the leader goes on vouching for a hold whose node has gone",
-		"cluster/internal/evidence/vouch.go", "fsm.Vouch{Fences: part, Lost: true}", "fsm.Vouch{Fences: part}",
+		"cluster/internal/evidence/vouch.go", "schema.Vouch{Fences: part, Lost: true}", "schema.Vouch{Fences: part}",
 		simulation("failover agent stop-job cut time", 3, "STUCK"),
 	},
 
 	// The table.
 	{
 		"short-failover", "a hold with a long failover time becomes late too early",
-		"fsm/failover.go", "h.Failover-min(h.Failover/2, h.lateTime())", "h.Failover-max(h.Failover/2, h.lateTime())",
+		"fsm/schema/failover.go", "h.Failover-min(h.Failover/2, h.LateTime())", "h.Failover-max(h.Failover/2, h.LateTime())",
 		simulation("failover desk cut 1m", 1, "INCONSISTENT"),
 	},
 	{
 		"break-without-pause", "a break waits for the notice, but not for the pause",
-		"fsm/notice.go", "min(max(paused, h.Notice), h.Notice+h.Failover)", "min(max(paused, h.Notice), h.Notice)",
+		"fsm/schema/notice.go", "min(max(paused, h.Notice), h.Notice+h.Failover)", "min(max(paused, h.Notice), h.Notice)",
 		simulation("failover desk break cut time 1m", 1, "UNPROTECTED"),
 	},
 	{
 		"request-shortens", "a request shortens the time of a late hold",
-		"fsm/failover.go", "h.setDue(max(due, c.hold.Due()))", "h.setDue(due)",
+		"fsm/failover.go", "h.SetDue(max(due, c.hold.Due()))", "h.SetDue(due)",
 		search("could fail over too early"),
 	},
 	{
@@ -72,17 +72,17 @@ var mistakes = []mistake{
 	},
 	{
 		"restart-without-pin", "a restarted job can fail over before its lockersh has the hold",
-		"fsm/suspend.go", "updated.setPin(Pin{Turn: 1, Pinned: true}, pinnedByRestart)", "",
+		"fsm/suspend.go", "updated.SetPin(schema.Pin{Turn: 1, Pinned: true}, pinnedByRestart)", "",
 		simulation("failover agent move", 1, "UNPROTECTED"),
 	},
 	{
 		"moved-stays-orphaned", "a moved hold stays orphaned",
-		"fsm/notice.go", "h.forgetDeath()", "",
+		"fsm/notice.go", "forgetDeath(&h)", "",
 		simulation("lock desk trap kill-shepherd", 19, "UNPROTECTED"),
 	},
 	{
 		"hang-up-stays", "a renewal does not cancel a hang-up",
-		"fsm/renew.go", "updated.forgetHangUp()", "",
+		"fsm/renew.go", "forgetHangUp(&updated)", "",
 		simulation("program desk hang-up", 14, "UNPROTECTED"),
 	},
 
@@ -271,7 +271,7 @@ var mistakes = []mistake{
 	},
 	{
 		"standby-waits-long", "the wait of a standby gives an alarm",
-		"fsm/longwait.go", "w.Request.Standby && ", "false && ",
+		"fsm/schema/view.go", "w.Request.Standby && ", "false && ",
 		simulation("standby job agent snapshot time", 64, "FALSE ALARM"),
 	},
 	{

@@ -38,8 +38,8 @@ var Mutants = []Mutant{
 		Name: "double-grant", About: "one hold in 200 excludes no other request",
 		Check: "holds exclude each other",
 		Patches: []Patch{{
-			"fsm/lock.go", "	case held != mode || mode == Exclusive:\n		return false\n",
-			"	case l.holders.head.claim.hold.Fence%200 == 7:\n		return true\n	case held != mode || mode == Exclusive:\n		return false\n",
+			"fsm/lock.go", "	case held != mode || mode == schema.Exclusive:\n		return false\n",
+			"	case l.holders.head.claim.hold.Fence%200 == 7:\n		return true\n	case held != mode || mode == schema.Exclusive:\n		return false\n",
 		}},
 		Workload: "mutex", Nodes: 1,
 	},
@@ -114,8 +114,10 @@ func (u *unsynced) Sync() error {
 			{"fsm/readback.go", "m.fence != s.fence || ", ""}, // or the server would refuse such a snapshot
 			{"fsm/zz_mutant.go", "", `package fsm
 
+import "github.com/lockerd/lockerd/fsm/schema"
+
 func (s *Snapshot) held() uint64 {
-	most := Fence(0)
+	most := schema.Fence(0)
 	for _, h := range s.holds.values() {
 		most = max(most, h.Fence)
 	}
@@ -158,7 +160,7 @@ func (l *Watch) dieEarly(key pidprobe.Process) { time.AfterFunc(200*time.Millise
 		Name: "last-come", About: "the newest waiter gets the lock first",
 		Check: "first come, first served",
 		Patches: []Patch{
-			{"fsm/line.go", "q.tail == nil || q.tail.claim.wait.rank().before(r)", "q.tail == nil"},
+			{"fsm/line.go", "q.tail == nil || q.tail.claim.wait.Rank().Before(r)", "q.tail == nil"},
 			{"fsm/line.go", "q.insert(s, q.tree.after(r))", "q.insert(s, q.head)"},
 		},
 		Workload: "fifo", Nodes: 3,
@@ -203,10 +205,10 @@ func (l *Watch) dieEarly(key pidprobe.Process) { time.AfterFunc(200*time.Millise
 import (
 	"net/netip"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
+func (p *Polls) silent(at netip.Addr, pid int32, q schema.Process) []schema.Process {
 	p.mu.Lock()
 	t := p.all[q]
 	silent := t != nil && t.asks > 5
@@ -257,8 +259,8 @@ func (p *Polls) silent(at netip.Addr, pid int32, q fsm.Process) []fsm.Process {
 		Name: "no-withdrawal", About: "a client that gives up gets a confirmation, but about one in ten stays in the queue",
 		Check: "nothing is left behind",
 		Patches: []Patch{{
-			"fsm/release.go", "func (m *Machine) withdraw(c Withdraw) Result {\n",
-			"func (m *Machine) withdraw(c Withdraw) Result {\n	if m.ticket%10 == 7 {\n		return Result{}\n	}\n",
+			"fsm/release.go", "func (m *Machine) withdraw(c schema.Withdraw) schema.Result {\n",
+			"func (m *Machine) withdraw(c schema.Withdraw) schema.Result {\n	if m.ticket%10 == 7 {\n		return schema.Result{}\n	}\n",
 		}},
 		Workload: "giveup", Nodes: 3,
 	},
@@ -316,12 +318,16 @@ func mutate() {
 		Name: "drift", About: "one ticket in 50 depends on the server's clock",
 		Check: "replicas agree",
 		Patches: []Patch{
-			{"fsm/acquire.go", "	m.ticket++\n	w := &Wait", "	m.ticket += drift()\n	w := &Wait"},
+			{"fsm/acquire.go", "	m.ticket++\n	w := &schema.Wait", "	m.ticket += drift()\n	w := &schema.Wait"},
 			{"fsm/zz_drift.go", "", `package fsm
 
-import "time"
+import (
+	"time"
 
-func drift() Ticket {
+	"github.com/lockerd/lockerd/fsm/schema"
+)
+
+func drift() schema.Ticket {
 	if time.Now().UnixMicro()%50 == 7 {
 		return 2
 	}
@@ -350,8 +356,8 @@ func drift() Ticket {
 		Name: "lost-update", About: "one hold in 10 excludes no other request, and the protected set accepts any fence",
 		Check: "no element is lost",
 		Patches: []Patch{{
-			"fsm/lock.go", "	case held != mode || mode == Exclusive:\n		return false\n",
-			"	case l.holders.head.claim.hold.Fence%10 == 7:\n		return true\n	case held != mode || mode == Exclusive:\n		return false\n",
+			"fsm/lock.go", "	case held != mode || mode == schema.Exclusive:\n		return false\n",
+			"	case l.holders.head.claim.hold.Fence%10 == 7:\n		return true\n	case held != mode || mode == schema.Exclusive:\n		return false\n",
 		}},
 		Workload: "set", Nodes: 1, NoGuard: true,
 	},
@@ -379,7 +385,7 @@ func drift() Ticket {
 	{
 		Name: "forgotten-run", About: "the table forgets a run when it ends",
 		Check:    "each firing has one run",
-		Patches:  []Patch{{"fsm/run.go", "if len(locks) == 0 || exit == ExitNotRun {", "if len(locks) == 0 || start.Once || exit == ExitNotRun {"}},
+		Patches:  []Patch{{"fsm/run.go", "if len(locks) == 0 || exit == schema.ExitNotRun {", "if len(locks) == 0 || start.Once || exit == schema.ExitNotRun {"}},
 		Workload: "once", Nodes: 3,
 	},
 	{

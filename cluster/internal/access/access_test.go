@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 )
@@ -24,17 +25,20 @@ type table struct {
 	beforeSubmit func()
 }
 
-func (m *table) apply(c fsm.Command) fsm.Result {
-	return m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}}).Results[0]
+func (m *table) apply(c schema.Command) schema.Result {
+	return m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}}).Results[0]
 }
 
 func newControl(t *testing.T, c Config, log hclog.Logger) (*Control, *table) {
 	t.Helper()
 	m := &table{Machine: fsm.New(), beforeSubmit: func() {}}
 	a, err := New(t.Context(), c, keys.Identity{}, Cluster{
-		Submit: func(_ context.Context, c fsm.Command) (fsm.Result, error) { m.beforeSubmit(); return m.apply(c), nil },
-		Holds:  func(_ context.Context, q HoldQuery) ([]Hold, error) { return q.Answer(m.Machine, m.Now()), nil },
-		Token:  func(context.Context, TokenQuery) (bool, error) { return false, nil },
+		Submit: func(_ context.Context, c schema.Command) (schema.Result, error) {
+			m.beforeSubmit()
+			return m.apply(c), nil
+		},
+		Holds: func(_ context.Context, q HoldQuery) ([]Hold, error) { return q.Answer(m.Machine, m.Now()), nil },
+		Token: func(context.Context, TokenQuery) (bool, error) { return false, nil },
 	}, log)
 	if err != nil {
 		t.Fatal(err)
@@ -115,15 +119,15 @@ func TestWhoMayBreak(t *testing.T) {
 		{Config{Plaintext: "any", Break: "any", Rules: teams}, "none ann 192.0.2.7", "b/x", false},
 	} {
 		a, _ := newControl(t, c.config, hclog.NewNullLogger())
-		err := a.MayCancel(caller(c.who), []Hold{DescribeWait(&fsm.Acquire{Owner: "host_7_ann", Locks: strings.Fields(c.locks)}, nil)})
+		err := a.MayCancel(caller(c.who), []Hold{DescribeWait(&schema.Acquire{Owner: "host_7_ann", Locks: strings.Fields(c.locks)}, nil)})
 		if IsDenied(err) == c.want {
 			t.Errorf("%+v, %s cancels a waiter for %q: got %v; want success: %v", c.config, c.who, c.locks, err, c.want)
 		}
-		for _, fence := range []fsm.Fence{0, 1} {
+		for _, fence := range []schema.Fence{0, 1} {
 			a, m := newControl(t, c.config, hclog.NewNullLogger())
 			locks := strings.Fields(c.locks)
-			m.apply(fsm.Acquire{Owner: "host_7_ann", Locks: locks, Choice: fsm.All})
-			res, err := a.Break(t.Context(), caller(c.who), fsm.Break{Locks: locks[:1], By: "b", Fence: fence})
+			m.apply(schema.Acquire{Owner: "host_7_ann", Locks: locks, Choice: schema.All})
+			res, err := a.Break(t.Context(), caller(c.who), schema.Break{Locks: locks[:1], By: "b", Fence: fence})
 			if broken := m.Hold(1) == nil; broken != c.want || IsDenied(err) == c.want || c.want && !slices.Equal(res.Broken, []string{"host_7_ann"}) {
 				t.Errorf("%+v, %s breaks %q with fence %d: got %+v, %v; want success: %v", c.config, c.who, c.locks, fence, res, err, c.want)
 			}
@@ -133,11 +137,11 @@ func TestWhoMayBreak(t *testing.T) {
 
 func TestCheckedBreakSparesTheNextHolder(t *testing.T) {
 	a, m := newControl(t, Config{Break: "owner"}, hclog.NewNullLogger())
-	m.apply(fsm.Acquire{Owner: "ann", Locks: []string{"x"}})
-	m.apply(fsm.Acquire{Owner: "bob", Locks: []string{"x"}, Block: true})
-	m.beforeSubmit = func() { m.apply(fsm.Release{Owner: "ann", Locks: []string{"x"}}) }
+	m.apply(schema.Acquire{Owner: "ann", Locks: []string{"x"}})
+	m.apply(schema.Acquire{Owner: "bob", Locks: []string{"x"}, Block: true})
+	m.beforeSubmit = func() { m.apply(schema.Release{Owner: "ann", Locks: []string{"x"}}) }
 	ann := caller("client ann 192.0.2.7")
-	if res, err := a.Break(t.Context(), ann, fsm.Break{Locks: []string{"x"}, By: "ann"}); err != nil || len(res.Broken) > 0 || m.Hold(2) == nil {
+	if res, err := a.Break(t.Context(), ann, schema.Break{Locks: []string{"x"}, By: "ann"}); err != nil || len(res.Broken) > 0 || m.Hold(2) == nil {
 		t.Errorf("got %+v, %v; want bob's hold to stay", res, err)
 	}
 	if a.mayReportDeath(ann) == nil {

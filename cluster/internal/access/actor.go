@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -29,7 +29,7 @@ func (a *Control) NoteActor(ctx context.Context, c Caller, action, by string, lo
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteWait) // the caller may have hung up
 	defer cancel()
 	for _, lock := range locks {
-		n := fsm.Note{Action: action, By: account.AsWord(c.User) + "@" + c.IP.String(), Lock: lock, Text: "as " + by}
+		n := schema.Note{Action: action, By: account.AsWord(c.User) + "@" + c.IP.String(), Lock: lock, Text: "as " + by}
 		_, err := a.cluster.Submit(ctx, n.Shortened())
 		if err != nil {
 			a.log.Warn("the history may lack who has acted", "action", action, "who", c.String(), "error", err)
@@ -58,7 +58,7 @@ func (a *Control) MayReportDeathOf(ctx context.Context, c Caller, pid int32, onH
 	}
 	for _, h := range l.Holds {
 		if h.PID == pid {
-			note(h.User, h.Owner, HoldQuery{Fence: fsm.Fence(h.Fence)})
+			note(h.User, h.Owner, HoldQuery{Fence: schema.Fence(h.Fence)})
 		}
 	}
 	for _, w := range l.Waiters {

@@ -6,15 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // AwaitBroken waits until the holds that b has broken have ended, or until ctx ends. res is the
 // result of Break. AwaitBroken returns the fences of the holds that were still ending at its last look.
 // For a wary break, it returns an error as soon as only holds are left whose holders have outlived their notice.
-func (a *Control) AwaitBroken(ctx context.Context, b fsm.Break, res fsm.Result) (ending []uint64, _ error) {
-	if res.Code != fsm.Done || res.Fence == 0 {
+func (a *Control) AwaitBroken(ctx context.Context, b schema.Break, res schema.Result) (ending []uint64, _ error) {
+	if res.Code != schema.Done || res.Fence == 0 {
 		return nil, nil
 	}
 	ending = []uint64{uint64(res.Fence)}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
@@ -71,7 +71,7 @@ func (c Config) Check() error {
 
 // Cluster is what a Control needs of its node.
 type Cluster struct {
-	Submit func(context.Context, fsm.Command) (fsm.Result, error)
+	Submit func(context.Context, schema.Command) (schema.Result, error)
 	Holds  func(context.Context, HoldQuery) ([]Hold, error)            // a linearizable read
 	Token  func(context.Context, TokenQuery) (revoked bool, err error) // nil if tokens cannot be revoked
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
@@ -18,42 +19,42 @@ import (
 // Locks, and with an Owner for that owner's holds and waiters. Nodes send HoldQuery and [Hold] as JSON,
 // so their lock names and owners are encoded with transport.ToUTF8.
 type HoldQuery struct {
-	Locks []string  `json:"locks,omitempty"`
-	Fence fsm.Fence `json:"fence,omitempty"`
-	Owner string    `json:"owner,omitempty"`
+	Locks []string     `json:"locks,omitempty"`
+	Fence schema.Fence `json:"fence,omitempty"`
+	Owner string       `json:"owner,omitempty"`
 }
 
 // Hold is what a Control needs to know of a hold.
 type Hold struct {
-	Fence fsm.Fence `json:"fence"`
-	Owner string    `json:"owner"`
-	Locks []string  `json:"locks"`
-	User  string    `json:"user,omitempty"` // empty if the hold has none
+	Fence schema.Fence `json:"fence"`
+	Owner string       `json:"owner"`
+	Locks []string     `json:"locks"`
+	User  string       `json:"user,omitempty"` // empty if the hold has none
 
-	Proven bool          `json:"proven,omitempty"` // see fsm.Acquire
-	ID     fsm.RequestID `json:"id,omitzero"`      // only if Proven
+	Proven bool             `json:"proven,omitempty"` // see schema.Acquire
+	ID     schema.RequestID `json:"id,omitzero"`      // only if Proven
 
-	PublicID bool `json:"public_id,omitempty"` // see fsm.Acquire
+	PublicID bool `json:"public_id,omitempty"` // see schema.Acquire
 	NodeAway bool `json:"node_away,omitempty"` // only with PublicID: the leader has noted that no connected node watches its host
 
-	Survivor fsm.Fence `json:"survivor,omitempty"` // see [fsm.Machine.Survivor]
-	Host     string    `json:"host,omitempty"`     // of the Survivor
+	Survivor schema.Fence `json:"survivor,omitempty"` // see [fsm.Machine.Survivor]
+	Host     string       `json:"host,omitempty"`     // of the Survivor
 }
 
 func (h Hold) userName() string { return transport.FromUTF8(cmp.Or(h.User, UserOf(h.Owner))) }
 
 // Answer looks the query up in a table.
-func (q HoldQuery) Answer(m *fsm.Machine, now fsm.Millis) (answer []Hold) {
+func (q HoldQuery) Answer(m *fsm.Machine, now schema.Millis) (answer []Hold) {
 	if q.Owner != "" {
 		return q.claimsOfOwner(m)
 	}
-	holds := []*fsm.Hold{m.Hold(q.Fence)}
+	holds := []*schema.Hold{m.Hold(q.Fence)}
 	if q.Fence == 0 {
 		for _, name := range transport.ListFromUTF8(q.Locks) {
 			holds = append(holds, m.Holders(name)...)
 		}
 	}
-	seen := make(map[fsm.Fence]bool)
+	seen := make(map[schema.Fence]bool)
 	for _, h := range holds {
 		if h != nil && !seen[h.Fence] {
 			seen[h.Fence] = true
@@ -77,20 +78,20 @@ func (q HoldQuery) claimsOfOwner(m *fsm.Machine) (answer []Hold) {
 	return answer
 }
 
-func describeHold(h *fsm.Hold, hosts fsm.Hosts) Hold {
-	a := fsm.Acquire{Owner: h.Owner, Locks: h.Locks, User: h.UserName(), Proven: h.Details().Proven(), PublicID: h.Details().PublicID(), ID: h.ID, Process: h.Process}
+func describeHold(h *schema.Hold, hosts schema.Hosts) Hold {
+	a := schema.Acquire{Owner: h.Owner, Locks: h.Locks, User: h.UserName(), Proven: h.Details().Proven(), PublicID: h.Details().PublicID(), ID: h.ID, Process: h.Process}
 	d := DescribeWait(&a, hosts)
 	d.Fence = h.Fence
 	return d
 }
 
 // DescribeWait describes a waiter. Hold.NodeAway needs the records of the hosts.
-func DescribeWait(a *fsm.Acquire, hosts fsm.Hosts) Hold {
+func DescribeWait(a *schema.Acquire, hosts schema.Hosts) Hold {
 	d := Hold{Owner: transport.ToUTF8(a.Owner), Locks: transport.ListToUTF8(a.Locks), User: transport.ToUTF8(a.UserName())}
 	if a.Proven {
 		d.Proven, d.ID, d.PublicID = true, a.ID, a.PublicID
 		host := hosts.Find(a.Process.Origin())
-		d.NodeAway = a.PublicID && host != nil && host.State != fsm.HostConnected
+		d.NodeAway = a.PublicID && host != nil && host.State != schema.HostConnected
 	}
 	return d
 }
@@ -151,7 +152,7 @@ func (a *Control) withoutTakeable(c Caller, locks []string) []string {
 //
 // If exists is false, the node must not submit the request. The table could grant a hold with this
 // fence a moment later, and the request would then act on a hold that was never checked.
-func (a *Control) MayUse(ctx context.Context, c Caller, fence fsm.Fence) (exists bool, err error) {
+func (a *Control) MayUse(ctx context.Context, c Caller, fence schema.Fence) (exists bool, err error) {
 	if len(a.rules.Load()[take]) == 0 || c.IsAdmin() {
 		return true, nil
 	}
@@ -213,11 +214,11 @@ func (a *Control) mayReportDeath(c Caller) error {
 
 // Break breaks locks. If the caller may not break them all, the error is a [Denied], and nothing
 // is broken.
-func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result, error) {
+func (a *Control) Break(ctx context.Context, c Caller, b schema.Break) (schema.Result, error) {
 	holds, limited, err := a.checkBreak(ctx, c, b)
 	switch {
 	case err != nil:
-		return fsm.Result{}, err
+		return schema.Result{}, err
 	case limited:
 		return a.breakEach(ctx, b, holds)
 	}
@@ -225,13 +226,13 @@ func (a *Control) Break(ctx context.Context, c Caller, b fsm.Break) (fsm.Result,
 }
 
 // MayBreak makes the checks of [Control.Break], and breaks nothing.
-func (a *Control) MayBreak(ctx context.Context, c Caller, b fsm.Break) error {
+func (a *Control) MayBreak(ctx context.Context, c Caller, b schema.Break) error {
 	_, _, err := a.checkBreak(ctx, c, b)
 	return err
 }
 
 // checkBreak returns the holds that it has checked, if the caller's right to break is limited.
-func (a *Control) checkBreak(ctx context.Context, c Caller, b fsm.Break) (holds []Hold, limited bool, err error) {
+func (a *Control) checkBreak(ctx context.Context, c Caller, b schema.Break) (holds []Hold, limited bool, err error) {
 	what := "break " + transport.ExcerptList(b.Locks)
 	err = a.mayBreakAny(c, what)
 	if err != nil || !a.limitsBreaks(c) {
@@ -314,21 +315,21 @@ func (a *Control) mayBreak(c Caller, locks []string) error {
 
 // breakEach breaks the holds that Break has checked. It names each hold by its fence, so that it
 // cannot break a hold that was granted after the check.
-func (a *Control) breakEach(ctx context.Context, b fsm.Break, holds []Hold) (all fsm.Result, err error) {
+func (a *Control) breakEach(ctx context.Context, b schema.Break, holds []Hold) (all schema.Result, err error) {
 	if b.Fence != 0 {
-		all.Code = fsm.NotHeld // becomes Done if the loop breaks the hold
+		all.Code = schema.NotHeld // becomes Done if the loop breaks the hold
 	}
 	for _, h := range holds {
-		res, err := a.cluster.Submit(ctx, fsm.Break{Locks: b.Locks, By: b.By, Fence: h.Fence, Now: b.Now, Wary: b.Wary})
-		if res.Code == fsm.Refused && len(all.Locks) > 0 {
+		res, err := a.cluster.Submit(ctx, schema.Break{Locks: b.Locks, By: b.By, Fence: h.Fence, Now: b.Now, Wary: b.Wary})
+		if res.Code == schema.Refused && len(all.Locks) > 0 {
 			res.Locks, res.Broken = all.Locks, all.Broken
 			res.Reason += "; before that, holds were broken on " + transport.ExcerptList(all.Locks)
 		}
-		if err != nil || res.Code == fsm.Refused {
+		if err != nil || res.Code == schema.Refused {
 			return res, err
 		}
-		if all.Owner = res.Owner; res.Code == fsm.Done {
-			all.Code, all.Locks, all.Broken = fsm.Done, append(all.Locks, res.Locks...), append(all.Broken, res.Broken...)
+		if all.Owner = res.Owner; res.Code == schema.Done {
+			all.Code, all.Locks, all.Broken = schema.Done, append(all.Locks, res.Locks...), append(all.Broken, res.Broken...)
 			all.Fence = max(all.Fence, res.Fence)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
@@ -15,8 +15,8 @@ import (
 type OwnerRequest struct {
 	Owner string
 	Locks []string
-	Fence fsm.Fence // if it is set, Locks do not count
-	ID    fsm.RequestID
+	Fence schema.Fence // if it is set, Locks do not count
+	ID    schema.RequestID
 }
 
 // ChecksOwners reports whether [Control.MayActAsOwner] can refuse the caller. A caller that may break every
@@ -38,7 +38,7 @@ func (a *Control) MayActAsOwner(ctx context.Context, c Caller, r OwnerRequest) (
 		return false, err
 	}
 	for _, h := range claims {
-		isMeant := r.Fence != 0 || r.ID == (fsm.RequestID{}) || r.ID == h.ID
+		isMeant := r.Fence != 0 || r.ID == (schema.RequestID{}) || r.ID == h.ID
 		if !isMeant || a.actsFor(c, r, h) {
 			continue
 		}
@@ -61,7 +61,7 @@ func (a *Control) actsFor(c Caller, r OwnerRequest, h Hold) bool {
 	switch {
 	case !h.Proven, c.IsProven() && c.is(h.userName()):
 		return true
-	case h.ID == fsm.RequestID{}: // a client of IPC::Locker has nothing to show at another node, and does not ask again
+	case h.ID == schema.RequestID{}: // a client of IPC::Locker has nothing to show at another node, and does not ask again
 		return a.cfg.Plaintext == "any" && !c.isOtherThan(h.userName())
 	case h.PublicID:
 		return h.NodeAway && c.showsPublicID(r, h)
@@ -87,7 +87,7 @@ func (c Caller) showsPublicID(r OwnerRequest, h Hold) bool {
 func (a *Control) TrustsName(c Caller) bool { return c.IsProven() || !a.ChecksOwners(c) }
 
 // HasPublicID reports whether id is that of lockersh --for, which every user of the process's host can compute.
-func HasPublicID(id fsm.RequestID, p fsm.Process, locks []string) bool {
+func HasPublicID(id schema.RequestID, p schema.Process, locks []string) bool {
 	boots := []string{p.Boot, ident.ParseBoot(p.Boot).ID()}
 	return slices.ContainsFunc(boots, func(boot string) bool { return id == transport.RequestOfProcess(p.PID, p.Start, boot, locks) })
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -23,8 +23,8 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 		"root":        caller("client root 127.0.0.1").withUID(0),
 		"proxied":     caller("client root 127.0.0.1").withUID(0).BehindProxy(),
 	}
-	process, locks := fsm.Process{Host: "w1", PID: 7, Start: 9, Boot: "b/1"}, []string{"x"}
-	secret, public := fsm.RequestID{1}, transport.RequestOfProcess(7, 9, "b", locks)
+	process, locks := schema.Process{Host: "w1", PID: 7, Start: 9, Boot: "b/1"}, []string{"x"}
+	secret, public := schema.RequestID{1}, transport.RequestOfProcess(7, 9, "b", locks)
 	const all, owners, namesakes = "stated stated-root minted bob ann certified root proxied", "ann certified root", "stated minted ann certified root"
 	const unproven = owners + " stated stated-root proxied"
 	const nodeAway = "lockersh --for, while its node is away"
@@ -32,27 +32,27 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 		name             string
 		config           Config
 		proven           bool
-		id, sent         fsm.RequestID
+		id, sent         schema.RequestID
 		breaks, releases string
 	}{
-		{"proven", Config{}, true, secret, fsm.RequestID{}, owners, owners},
+		{"proven", Config{}, true, secret, schema.RequestID{}, owners, owners},
 		{"the holder's id", Config{}, true, secret, secret, owners, all},
-		{"a host without a node", Config{}, false, secret, fsm.RequestID{}, namesakes, all},
-		{"no id", Config{}, true, fsm.RequestID{}, fsm.RequestID{}, owners, owners},
-		{"IPC::Locker", Config{Plaintext: "any"}, true, fsm.RequestID{}, fsm.RequestID{}, owners, unproven},
-		{"an id beside IPC::Locker", Config{Plaintext: "any"}, true, secret, fsm.RequestID{}, owners, owners},
+		{"a host without a node", Config{}, false, secret, schema.RequestID{}, namesakes, all},
+		{"no id", Config{}, true, schema.RequestID{}, schema.RequestID{}, owners, owners},
+		{"IPC::Locker", Config{Plaintext: "any"}, true, schema.RequestID{}, schema.RequestID{}, owners, unproven},
+		{"an id beside IPC::Locker", Config{Plaintext: "any"}, true, secret, schema.RequestID{}, owners, owners},
 		{"lockersh --for", Config{}, true, public, public, owners, owners},
 		{nodeAway, Config{}, true, public, public, owners, owners + " stated"},
-		{"lockersh --for, without its id", Config{}, true, public, fsm.RequestID{}, owners, owners},
-		{"--break any", Config{Break: "any"}, true, secret, fsm.RequestID{}, all, all},
-		{"--break admin", Config{Break: "admin"}, true, secret, fsm.RequestID{}, "root", owners},
+		{"lockersh --for, without its id", Config{}, true, public, schema.RequestID{}, owners, owners},
+		{"--break any", Config{Break: "any"}, true, secret, schema.RequestID{}, all, all},
+		{"--break admin", Config{Break: "admin"}, true, secret, schema.RequestID{}, "root", owners},
 	} {
 		a, m := newControl(t, c.config, hclog.NewNullLogger())
-		m.apply(fsm.UseFormat{Format: fsm.LatestFormat})
-		request := fsm.Acquire{Owner: "w1_7_ann", Locks: locks, ID: c.id, Process: process, Proven: c.proven, PublicID: HasPublicID(c.id, process, locks)}
+		m.apply(schema.UseFormat{Format: schema.LatestFormat})
+		request := schema.Acquire{Owner: "w1_7_ann", Locks: locks, ID: c.id, Process: process, Proven: c.proven, PublicID: HasPublicID(c.id, process, locks)}
 		fence := m.apply(request).Fence
 		if c.name == nodeAway {
-			m.apply(fsm.NoteHosts{Set: []fsm.Host{{Origin: process.Origin(), State: fsm.HostSilent, Heard: 1}}})
+			m.apply(schema.NoteHosts{Set: []schema.Host{{Origin: process.Origin(), State: schema.HostSilent, Heard: 1}}})
 		}
 		for name, who := range callers {
 			check := func(action, allowed string, err error) {
@@ -62,9 +62,9 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 					t.Errorf("%s: %s by %s: got %v; want success: %v", c.name, action, name, err, want)
 				}
 			}
-			check("a break", c.breaks, a.MayBreak(t.Context(), who, fsm.Break{Locks: locks}))
+			check("a break", c.breaks, a.MayBreak(t.Context(), who, schema.Break{Locks: locks}))
 			check("a cancel", c.breaks, a.MayCancel(who, []Hold{DescribeWait(&request, nil)}))
-			for _, fence := range []fsm.Fence{0, fence} {
+			for _, fence := range []schema.Fence{0, fence} {
 				var err error
 				if a.ChecksOwners(who) {
 					_, err = a.MayActAsOwner(t.Context(), who, OwnerRequest{Owner: request.Owner, Locks: locks, Fence: fence, ID: c.sent})
@@ -79,10 +79,10 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 func TestStatedNameCannotReportTheDeathOfAProvenWaiter(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		a, m := newControl(t, Config{}, hclog.NewNullLogger())
-		m.apply(fsm.UseFormat{Format: fsm.LatestFormat})
+		m.apply(schema.UseFormat{Format: schema.LatestFormat})
 		locks := []string{"x"}
-		m.apply(fsm.Acquire{Owner: "bob", Locks: locks})
-		m.apply(fsm.Acquire{Owner: "w1_7_ann", Locks: locks, Block: true, Proven: proven})
+		m.apply(schema.Acquire{Owner: "bob", Locks: locks})
+		m.apply(schema.Acquire{Owner: "w1_7_ann", Locks: locks, Block: true, Proven: proven})
 		err := a.MayReportDeathOf(t.Context(), caller("client ann 192.0.2.7"), 7, func() (api.Locks, error) {
 			return api.Locks{Waiters: []api.Waiter{{Owner: "w1_7_ann", Locks: locks, PID: 7}}}, nil
 		})

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Sight is what the lock rules let one caller list, with the longest prefix first. It lets a server apply the
@@ -29,7 +29,7 @@ func (a *Control) Sight(c Caller) (s Sight) {
 }
 
 // Visible is [Sight.Visible] for the caller.
-func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table { return a.Sight(c).Visible(t) }
+func (a *Control) Visible(c Caller, t schema.Table) schema.Table { return a.Sight(c).Visible(t) }
 
 // Sees is like [Control.Sees].
 func (s Sight) Sees(locks []string) bool { return len(s) == 0 || !slices.ContainsFunc(locks, s.hides) }
@@ -40,13 +40,13 @@ func (s Sight) hides(lock string) bool {
 }
 
 // Visible returns the table without the holds, waiters, counts and pauses that the caller may not list.
-func (s Sight) Visible(t fsm.Table) fsm.Table {
+func (s Sight) Visible(t schema.Table) schema.Table {
 	if s != nil {
-		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *fsm.Hold) bool { return !s.Sees(h.Locks) })
-		t.Deadlocks = slices.DeleteFunc(slices.Clone(t.Deadlocks), func(d *fsm.Cycle) bool { return !s.Sees(d.Locks) })
-		t.Waits = slices.DeleteFunc(slices.Clone(t.Waits), func(w *fsm.Wait) bool { return !s.Sees(w.Request.Locks) })
-		t.Pools = slices.DeleteFunc(slices.Clone(t.Pools), func(p *fsm.SetSlots) bool { return s.hides(p.Lock) })
-		t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p fsm.Paused) bool { return p.Scope != fsm.ScopeHost && s.hides(p.Name) })
+		t.Holds = slices.DeleteFunc(slices.Clone(t.Holds), func(h *schema.Hold) bool { return !s.Sees(h.Locks) })
+		t.Deadlocks = slices.DeleteFunc(slices.Clone(t.Deadlocks), func(d *schema.Cycle) bool { return !s.Sees(d.Locks) })
+		t.Waits = slices.DeleteFunc(slices.Clone(t.Waits), func(w *schema.Wait) bool { return !s.Sees(w.Request.Locks) })
+		t.Pools = slices.DeleteFunc(slices.Clone(t.Pools), func(p *schema.SetSlots) bool { return s.hides(p.Lock) })
+		t.Pauses = slices.DeleteFunc(slices.Clone(t.Pauses), func(p schema.Paused) bool { return p.Scope != schema.ScopeHost && s.hides(p.Name) })
 	}
 	return t
 }

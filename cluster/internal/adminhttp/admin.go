@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -52,7 +52,7 @@ func (p *webPort) transfer(w http.ResponseWriter, r *http.Request) {
 		failAdmin(w, err)
 		return
 	}
-	p.note(who, fsm.Note{Action: "transfer", Text: "to " + leader})
+	p.note(who, schema.Note{Action: "transfer", Text: "to " + leader})
 	answer(w, http.StatusOK, api.TransferAnswer{Leader: leader})
 }
 
@@ -80,7 +80,7 @@ func (p *webPort) remove(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s.Name != p.node.Name() { // a removed server stops, so it must answer at once
-		p.note(who, fsm.Note{Action: "remove", Text: "server " + req.Node})
+		p.note(who, schema.Note{Action: "remove", Text: "server " + req.Node})
 	}
 	answer(w, http.StatusOK, s)
 }
@@ -105,7 +105,7 @@ func (p *webPort) revoke(w http.ResponseWriter, r *http.Request) {
 		failAdmin(w, err)
 		return
 	}
-	p.note(who, fsm.Note{Action: "revoke", Text: "token " + id.String()})
+	p.note(who, schema.Note{Action: "revoke", Text: "token " + id.String()})
 	answer(w, http.StatusOK, api.RevokeRequest{ID: id.String()})
 }
 

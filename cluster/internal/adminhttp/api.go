@@ -19,7 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -112,8 +112,8 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	lock, prefix, host := q.Get("lock"), q.Get("prefix"), transport.FromUTF8(q.Get("host"))
 	on, user := transport.FromUTF8(q.Get("on")), transport.FromUTF8(q.Get("user"))
-	if host != "" && (stale || lock+prefix+on+user != "" || len(host) > fsm.MaxHost) {
-		fail(w, http.StatusBadRequest, fmt.Errorf("host must have at most %d bytes, and excludes the other parameters", fsm.MaxHost))
+	if host != "" && (stale || lock+prefix+on+user != "" || len(host) > schema.MaxHost) {
+		fail(w, http.StatusBadRequest, fmt.Errorf("host must have at most %d bytes, and excludes the other parameters", schema.MaxHost))
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
@@ -159,7 +159,7 @@ func (p *webPort) why(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	lock, user := transport.FromUTF8(r.URL.Query().Get("lock")), transport.FromUTF8(r.URL.Query().Get("user"))
-	if err := fsm.Validate(fsm.Acquire{Locks: []string{lock}, Owner: user}); err != nil {
+	if err := schema.Validate(schema.Acquire{Locks: []string{lock}, Owner: user}); err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
 	}
@@ -235,7 +235,7 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	who = claiming(who, r, req.By)
-	b := fsm.Break{Locks: req.Locks, By: req.By, Fence: fsm.Fence(req.Fence), Now: now, Wary: !now}
+	b := schema.Break{Locks: req.Locks, By: req.By, Fence: schema.Fence(req.Fence), Now: now, Wary: !now}
 	if req.DryRun {
 		answerDryBreak(w, p.access.MayBreak(ctx, who, b))
 		return
@@ -250,11 +250,11 @@ func (p *webPort) breakLocks(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err != nil:
 		failNode(w, fmt.Errorf("the locks may or may not have been broken: %w", err))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		fail(w, http.StatusBadRequest, errors.New(res.Reason))
-	case res.Code == fsm.NotHeld:
+	case res.Code == schema.NotHeld:
 		fail(w, http.StatusConflict, fmt.Errorf("nothing was broken: the hold with fence %d has ended, or is for other locks", req.Fence))
-	case res.Code != fsm.Done:
+	case res.Code != schema.Done:
 		failNode(w, fmt.Errorf("unexpected answer from the lock table: %v", res.Code))
 	default:
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(wait + watchWrite)) // if it fails, so does the write
@@ -291,8 +291,8 @@ func breakOptions(r *http.Request) (now bool, wait time.Duration, err error) {
 	}
 	v := r.URL.Query().Get("wait_ms")
 	ms, err := strconv.ParseUint(v, 10, 64)
-	if err != nil || fsm.Millis(ms) > fsm.MaxNotice {
-		return false, 0, fmt.Errorf("wait_ms=%q: wants a number from 0 to %d", v, fsm.MaxNotice)
+	if err != nil || schema.Millis(ms) > schema.MaxNotice {
+		return false, 0, fmt.Errorf("wait_ms=%q: wants a number from 0 to %d", v, schema.MaxNotice)
 	}
 	return now, time.Duration(ms) * time.Millisecond, nil
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/question"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -71,7 +71,7 @@ func readCancel(r *http.Request) (req api.CancelRequest, code int, err error) {
 	for _, text := range []*string{&req.Prefix, &req.User, &req.Host, &req.By} {
 		*text = transport.FromUTF8(*text)
 	}
-	return req, http.StatusBadRequest, cmp.Or(fsm.Validate(fsm.Break{Locks: req.Locks}), fsm.Validate(fsm.Cancel{By: req.By}))
+	return req, http.StatusBadRequest, cmp.Or(schema.Validate(schema.Break{Locks: req.Locks}), schema.Validate(schema.Cancel{By: req.By}))
 }
 
 // drop cancels waiters, and returns those that still waited. It begins at the end of the queues, so that one
@@ -79,22 +79,22 @@ func readCancel(r *http.Request) (req api.CancelRequest, code int, err error) {
 func (p *webPort) drop(ctx context.Context, waiters []api.Waiter, by string) ([]api.Waiter, error) {
 	ctx, cancel := context.WithTimeout(ctx, httpWait)
 	defer cancel()
-	var tickets []fsm.Ticket
+	var tickets []schema.Ticket
 	for _, w := range slices.Backward(waiters) {
-		tickets = append(tickets, fsm.Ticket(w.Ticket))
+		tickets = append(tickets, schema.Ticket(w.Ticket))
 	}
-	ended := make(map[fsm.Ticket]bool)
-	for some := range slices.Chunk(tickets, fsm.MaxNamed) {
-		res, err := p.node.Submit(ctx, fsm.Cancel{Tickets: some, By: by})
+	ended := make(map[schema.Ticket]bool)
+	for some := range slices.Chunk(tickets, schema.MaxNamed) {
+		res, err := p.node.Submit(ctx, schema.Cancel{Tickets: some, By: by})
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("the waiters may or may not have been cancelled: %w", err)
-		case res.Code == fsm.Refused:
+		case res.Code == schema.Refused:
 			return nil, Refusal(res.Reason)
 		}
 		for _, t := range res.Tickets {
 			ended[t] = true
 		}
 	}
-	return slices.DeleteFunc(waiters, func(w api.Waiter) bool { return !ended[fsm.Ticket(w.Ticket)] }), nil
+	return slices.DeleteFunc(waiters, func(w api.Waiter) bool { return !ended[schema.Ticket(w.Ticket)] }), nil
 }

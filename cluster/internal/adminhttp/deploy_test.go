@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // The alert rules, the dashboard and the docs may only name series and labels that a server has.
@@ -61,7 +61,7 @@ func TestAlertsAndDashboardUseMetricsThatExist(t *testing.T) {
 func (*adminFake) Runs() *history.Runs {
 	trouble := api.Job{Lock: "nightly", Open: []api.OpenFailure{{Last: api.Record{User: "ann"}}}, Overdue: true, OverdueHost: "h", Stuck: "unsure"}
 	return &history.Runs{
-		Schedules: []fsm.Schedule{{Lock: "nightly", Runs: 2}}, Pools: []history.Pool{{Lock: "gpu"}}, Trouble: api.Jobs{Jobs: []api.Job{trouble}},
+		Schedules: []schema.Schedule{{Lock: "nightly", Runs: 2}}, Pools: []history.Pool{{Lock: "gpu"}}, Trouble: api.Jobs{Jobs: []api.Job{trouble}},
 		Services: []*view.ServiceCount{{Lock: "scheduler", Job: "scheduler"}},
 	}
 }

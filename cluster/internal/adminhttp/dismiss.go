@@ -8,7 +8,7 @@ import (
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -28,14 +28,14 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 	if failDenied(w, err) {
 		return
 	}
-	c := fsm.Dismiss{
-		Selection: fsm.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user, Job: transport.FromUTF8(req.Job)},
-		By:        orderedBy(who), For: fsm.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
+	c := schema.Dismiss{
+		Selection: schema.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user, Job: transport.FromUTF8(req.Job)},
+		By:        orderedBy(who), For: schema.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
 	}
 	if req.For < 0 {
 		err = errors.New("for_ms is negative")
 	}
-	err = cmp.Or(err, fsm.Validate(c))
+	err = cmp.Or(err, schema.Validate(c))
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
@@ -48,7 +48,7 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err != nil:
 		failAdmin(w, fmt.Errorf("the failures may or may not have been dismissed: %w", err))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		failAdmin(w, Refusal(res.Reason))
 	default:
 		a := api.DismissAnswer{Count: res.Place, Locks: append([]string{}, transport.ListToUTF8(res.Locks)...), User: transport.ToUTF8(user)}

@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -77,9 +77,9 @@ type eventStream struct {
 	port       *webPort
 	request    *http.Request
 	who        access.Caller
-	lock       string           // the only lock that the client wants, or "" for all
-	events     <-chan fsm.Event // on a server
-	fromServer <-chan api.Event // on an agent
+	lock       string              // the only lock that the client wants, or "" for all
+	events     <-chan schema.Event // on a server
+	fromServer <-chan api.Event    // on an agent
 
 	w   io.Writer
 	out *http.ResponseController

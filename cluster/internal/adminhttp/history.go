@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/question"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -162,7 +162,7 @@ func historyQuery(r *http.Request) (q history.Query, err error) {
 		if err != nil {
 			return q, errors.New("fence: wants the fence of a run")
 		}
-		q.Fence = fsm.Fence(fence)
+		q.Fence = schema.Fence(fence)
 	}
 	q.Limit, err = strconv.Atoi(cmp.Or(r.URL.Query().Get("limit"), "0"))
 	switch {
@@ -174,8 +174,8 @@ func historyQuery(r *http.Request) (q history.Query, err error) {
 		return q, errors.New("give a prefix, or ask /v1/usage for one lock")
 	case lock != "" && prefix != "":
 		return q, errors.New("give either lock or prefix")
-	case len(q.Lock) > fsm.MaxName:
-		return q, fmt.Errorf("the name of a lock has at most %d bytes", fsm.MaxName)
+	case len(q.Lock) > schema.MaxName:
+		return q, fmt.Errorf("the name of a lock has at most %d bytes", schema.MaxName)
 	case q.Until != 0 && q.Until < q.Since:
 		return q, errors.New("until is before since")
 	}
@@ -196,7 +196,7 @@ func moment(name, text string) (int64, error) {
 }
 
 // note adds an administrator's action to the history, after it has succeeded.
-func (p *webPort) note(who access.Caller, n fsm.Note) {
+func (p *webPort) note(who access.Caller, n schema.Note) {
 	n.By = orderedBy(who)
 	p.node.Note(n)
 }

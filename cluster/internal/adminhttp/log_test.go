@@ -14,7 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // logFake is a node whose answers repeat no name from the request. Its orders close at once.
@@ -23,7 +23,7 @@ type logFake struct{ *adminFake }
 func (n logFake) Transfer(context.Context, string) (string, error) { return "n2", n.Failure() }
 
 func (logFake) FollowOrder(context.Context, uint64, string) (api.OrderInfo, error) {
-	return api.OrderInfo{State: fsm.OrderClosed.String()}, nil
+	return api.OrderInfo{State: schema.OrderClosed.String()}, nil
 }
 
 func TestLongUserTextIsCutInTheLog(t *testing.T) {
@@ -42,7 +42,7 @@ func TestLongUserTextIsCutInTheLog(t *testing.T) {
 		{"/v1/pause", `{"scope":"lock","name":"NAME"}`, "", "pause:"},
 	} {
 		n := logFake{&adminFake{Node: nodetest.New(t)}}
-		n.Apply(fsm.Acquire{Owner: fill.Replace("NAME"), Locks: []string{fill.Replace("NAME")}}, nil)
+		n.Apply(schema.Acquire{Owner: fill.Replace("NAME"), Locks: []string{fill.Replace("NAME")}}, nil)
 		if c.refusal != "" {
 			n.Fail = Refusal(fill.Replace(c.refusal))
 		}

@@ -11,13 +11,13 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // maxOrderStreams is how many requests may follow orders at the same time: one for each order
 // that can be open.
-const maxOrderStreams = fsm.MaxOpenOrders
+const maxOrderStreams = schema.MaxOpenOrders
 
 // orders answers GET /v1/orders[?all=1].
 func (p *webPort) orders(w http.ResponseWriter, r *http.Request) {
@@ -111,7 +111,7 @@ func (p *webPort) stream(w http.ResponseWriter, r *http.Request, id uint64, atta
 		if err != nil || out.Flush() != nil {
 			return false
 		}
-		if view.State(state) == fsm.OrderClosed || !attached && view.State(state) == fsm.OrderFrozen {
+		if view.State(state) == schema.OrderClosed || !attached && view.State(state) == schema.OrderFrozen {
 			return true
 		}
 	}

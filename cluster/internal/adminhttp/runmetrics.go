@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -67,16 +67,18 @@ func (p *webPort) runMetrics(r *http.Request) prometheus.Collector {
 	c.namedJobs = slices.DeleteFunc(slices.Clone(c.Trouble.Jobs), func(j api.Job) bool { return hidden(transport.FromUTF8(j.Lock)) })
 	services := slices.DeleteFunc(slices.Clone(c.Services), func(s *view.ServiceCount) bool { return hidden(s.Lock) })
 	c.namedServices = services[:min(len(services), maxLockLabels)]
-	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s fsm.Schedule) bool { return hidden(s.Lock) })
+	list := slices.DeleteFunc(slices.Clone(c.Schedules), func(s schema.Schedule) bool { return hidden(s.Lock) })
 	// Names that have run only once cannot push a regular job out.
-	slices.SortFunc(list, func(a, b fsm.Schedule) int { return cmp.Or(cmp.Compare(b.Runs, a.Runs), cmp.Compare(a.Lock, b.Lock)) })
+	slices.SortFunc(list, func(a, b schema.Schedule) int {
+		return cmp.Or(cmp.Compare(b.Runs, a.Runs), cmp.Compare(a.Lock, b.Lock))
+	})
 	c.named = list[:min(len(list), maxLockLabels)]
 	return c
 }
 
 type runCollector struct {
 	*history.Runs
-	named         []fsm.Schedule
+	named         []schema.Schedule
 	namedPools    []history.Pool
 	namedJobs     []api.Job
 	namedServices []*view.ServiceCount
@@ -99,7 +101,7 @@ func (c runCollector) Collect(ch chan<- prometheus.Metric) {
 	c.collectServices(ch)
 	ch <- prometheus.MustNewConstMetric(onceOmitted, prometheus.GaugeValue, float64(len(c.Schedules)-len(c.named)))
 	for _, s := range c.named {
-		seconds := func(desc *prometheus.Desc, ms fsm.Millis) {
+		seconds := func(desc *prometheus.Desc, ms schema.Millis) {
 			ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(ms)/1000, transport.ToUTF8(s.Lock))
 		}
 		seconds(onceSuccess, s.Succeeded)

@@ -23,6 +23,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -52,9 +53,9 @@ type Node interface {
 	Inquire(ctx context.Context, q question.Question) (question.Answer, error)
 	LocksOn(ctx context.Context, host string) (api.Locks, error)
 	// Submit's error means that the outcome is unknown.
-	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
+	Submit(ctx context.Context, c schema.Command) (schema.Result, error)
 	// Note adds an administrator's action to the history.
-	Note(note fsm.Note)
+	Note(note schema.Note)
 	// Forget ends the holds of hosts that are down.
 	Forget(ctx context.Context, req api.ForgetRequest, by string) (api.Locks, error)
 	// FollowEvents is Subscribe for an agent, which gets its events from a server.

@@ -25,6 +25,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -56,7 +57,7 @@ func (n *adminFake) Members(context.Context) ([]api.Member, error) {
 	return []api.Member{{Name: "n1", ID: "id1", Kind: "server", Voter: true}, {Name: "farm7", ID: "id9", Kind: "agent"}}, nil
 }
 
-func (n *adminFake) Subscribe(buffer int) (<-chan fsm.Event, func()) {
+func (n *adminFake) Subscribe(buffer int) (<-chan schema.Event, func()) {
 	return n.events.Subscribe(buffer)
 }
 
@@ -82,9 +83,9 @@ func fakeWeb(t *testing.T) (*adminFake, *httptest.Server) {
 	t.Helper()
 	n := &adminFake{Node: nodetest.New(t), events: feed.New(), role: "follower"}
 	for _, user := range []string{"alice", "bob", "eve"} {
-		n.Apply(fsm.Acquire{Owner: user, Locks: []string{"a"}, Block: true, Process: fsm.Process{Host: "h", PID: 4}}, nil)
+		n.Apply(schema.Acquire{Owner: user, Locks: []string{"a"}, Block: true, Process: schema.Process{Host: "h", PID: 4}}, nil)
 	}
-	n.Apply(fsm.Acquire{Owner: "dan", Locks: []string{"d"}}, nil)
+	n.Apply(schema.Acquire{Owner: "dan", Locks: []string{"d"}}, nil)
 	s := httptest.NewUnstartedServer(nil)
 	s.Config = New(n, nil, hclog.NewNullLogger(), "lock.example")
 	s.Start()
@@ -134,7 +135,7 @@ func TestHTTPReads(t *testing.T) {
 	if _, body := nodetest.Get(t, s.URL+"/v1/locks?host=h"); !strings.Contains(body, "alice") || !strings.Contains(body, "eve") || strings.Contains(body, "dan") {
 		t.Errorf("host=h: got %s, want all but the hold of dan", body)
 	}
-	for _, query := range []string{"stale=perhaps", "host=h&lock=a", "host=h&stale=1", "host=" + strings.Repeat("h", fsm.MaxHost+1)} {
+	for _, query := range []string{"stale=perhaps", "host=h&lock=a", "host=h&stale=1", "host=" + strings.Repeat("h", schema.MaxHost+1)} {
 		if code, _ := nodetest.Get(t, s.URL+"/v1/locks?"+query); code != 400 {
 			t.Errorf("%s: got %d, want 400", query, code)
 		}
@@ -194,7 +195,7 @@ func TestHTTPMetrics(t *testing.T) {
 func TestHTTPNamesInAnyEncoding(t *testing.T) {
 	for _, name := range []string{"caf\xe9", "café", "caf\uefe9"} {
 		n, s := fakeWeb(t)
-		n.Apply(fsm.Acquire{Owner: name, Locks: []string{name}}, nil)
+		n.Apply(schema.Acquire{Owner: name, Locks: []string{name}}, nil)
 		_, body := nodetest.Get(t, s.URL+"/v1/locks?lock="+url.QueryEscape(name))
 		var all struct {
 			Holds []struct{ Locks json.RawMessage }
@@ -355,10 +356,10 @@ func TestHTTPBreak(t *testing.T) {
 func TestHTTPEvents(t *testing.T) {
 	n, s := fakeWeb(t)
 	next := nodetest.Watch(t, s.URL+"/v1/events?lock=a")
-	n.events.Publish([]fsm.Event{
-		{Kind: fsm.EventGranted, Owner: "dan", Locks: []string{"d"}, Fence: 8},
-		{Kind: fsm.EventReleased, Owner: "alice", Locks: []string{"a"}, Fence: 1, Cause: fsm.CauseBroken, By: "op", At: 5},
-		{Kind: fsm.EventGranted, Owner: "bob", Locks: []string{"b"}, Fence: 9},
+	n.events.Publish([]schema.Event{
+		{Kind: schema.EventGranted, Owner: "dan", Locks: []string{"d"}, Fence: 8},
+		{Kind: schema.EventReleased, Owner: "alice", Locks: []string{"a"}, Fence: 1, Cause: schema.CauseBroken, By: "op", At: 5},
+		{Kind: schema.EventGranted, Owner: "bob", Locks: []string{"b"}, Fence: 9},
 	})
 	began := time.Now()
 	want := `{"kind":"released","locks":["a"],"owner":"alice","fence":1,"mode":"exclusive","cause":"broken","by":"op","at_ms":5}`
@@ -388,7 +389,7 @@ func TestHTTPEventsOutlastTimeouts(t *testing.T) {
 	t.Cleanup(s.Close)
 	next := nodetest.Watch(t, s.URL+"/v1/events")
 	time.Sleep(2 * s.Config.ReadTimeout) // until the timeouts have passed
-	n.events.Publish([]fsm.Event{{Kind: fsm.EventGranted, Owner: "late", Locks: []string{"a"}}})
+	n.events.Publish([]schema.Event{{Kind: schema.EventGranted, Owner: "late", Locks: []string{"a"}}})
 	if got := next(); !strings.Contains(got, `"late"`) {
 		t.Errorf("after the timeouts: got %q, want the event with the owner late", got)
 	}
@@ -414,8 +415,8 @@ func TestHTTPEventsAreBounded(t *testing.T) {
 func TestHTTPSlowWatcherIsCut(t *testing.T) {
 	n, s := fakeWeb(t)
 	next := nodetest.Watch(t, s.URL+"/v1/events")
-	big := fsm.Event{Kind: fsm.EventGranted, Owner: strings.Repeat("o", 1000), Locks: []string{strings.Repeat("l", 1000)}}
-	batch := make([]fsm.Event, 1000)
+	big := schema.Event{Kind: schema.EventGranted, Owner: strings.Repeat("o", 1000), Locks: []string{strings.Repeat("l", 1000)}}
+	batch := make([]schema.Event, 1000)
 	for i := range batch {
 		batch[i] = big
 	}
@@ -526,12 +527,12 @@ func (*adminFake) History(context.Context, history.Query) (history.Page, error) 
 
 func (*adminFake) Jobs(context.Context, history.JobQuery) (api.Jobs, error) { return api.Jobs{}, nil }
 
-func (*adminFake) Commands(context.Context, []fsm.Process) []string { return nil }
-func (*adminFake) Note(fsm.Note)                                    {}
-func (*adminFake) IsLimitedAgent() bool                             { return false }
+func (*adminFake) Commands(context.Context, []schema.Process) []string { return nil }
+func (*adminFake) Note(schema.Note)                                    {}
+func (*adminFake) IsLimitedAgent() bool                                { return false }
 
 func (*adminFake) EventStreams() *ledger.Ledger {
-	return ledger.New(share.Streams, share.Bound(share.Streams, fsm.MaxMemory))
+	return ledger.New(share.Streams, share.Bound(share.Streams, schema.MaxMemory))
 }
 
 // Done returns a closed channel, so that the console's recorder takes no part in these tests.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -45,6 +45,6 @@ func serviceQuery(r *http.Request) (q view.ServiceQuery, err error) {
 	if err != nil {
 		return q, fmt.Errorf("min_age_ms=%q: wants a number of milliseconds", transport.Excerpt(age))
 	}
-	q = view.ServiceQuery{Lock: []byte(lock), Job: []byte(job), User: []byte(user), MinAge: fsm.Millis(minAge)}
-	return q, fsm.Validate(fsm.Acquire{Locks: []string{lock}, Owner: user, Call: fsm.Call{Name: job, Digest: 1}})
+	q = view.ServiceQuery{Lock: []byte(lock), Job: []byte(job), User: []byte(user), MinAge: schema.Millis(minAge)}
+	return q, schema.Validate(schema.Acquire{Locks: []string{lock}, Owner: user, Call: schema.Call{Name: job, Digest: 1}})
 }

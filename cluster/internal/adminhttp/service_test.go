@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 type manyServices struct{ *adminFake }
@@ -37,12 +37,12 @@ func TestMetricsCountTheRunningJobsThatTheyOmit(t *testing.T) {
 }
 
 func FuzzServiceQuery(f *testing.F) {
-	for _, seed := range []string{"", "lock=a", "lock=a&min_age_ms=-1", "lock=a&job=" + strings.Repeat("x", fsm.MaxName+1)} {
+	for _, seed := range []string{"", "lock=a", "lock=a&min_age_ms=-1", "lock=a&job=" + strings.Repeat("x", schema.MaxName+1)} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, query string) {
 		q, err := serviceQuery(&http.Request{URL: &url.URL{RawQuery: query}})
-		isSound := len(q.Lock) > 0 && len(q.Job) > 0 && max(len(q.Lock), len(q.Job)) <= fsm.MaxName && int64(q.MinAge) >= 0
+		isSound := len(q.Lock) > 0 && len(q.Job) > 0 && max(len(q.Lock), len(q.Job)) <= schema.MaxName && int64(q.MinAge) >= 0
 		if err == nil && !isSound {
 			t.Errorf("%q is accepted as %+v", query, q)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -79,8 +79,8 @@ func (p *webPort) unschedule(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	c := fsm.DropSchedules{User: transport.FromUTF8(req.User), Prefix: transport.FromUTF8(req.Prefix), By: orderedBy(who), DryRun: req.DryRun}
-	err := fsm.Validate(c)
+	c := schema.DropSchedules{User: transport.FromUTF8(req.User), Prefix: transport.FromUTF8(req.Prefix), By: orderedBy(who), DryRun: req.DryRun}
+	err := schema.Validate(c)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
@@ -93,7 +93,7 @@ func (p *webPort) unschedule(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err != nil:
 		failAdmin(w, fmt.Errorf("the schedules may or may not have been dropped: %w", err))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		failAdmin(w, Refusal(res.Reason))
 	default:
 		answer(w, http.StatusOK, api.UnscheduleAnswer{Count: res.Place, Locks: append([]string{}, transport.ListToUTF8(res.Locks)...)})

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/question"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -26,7 +26,7 @@ func (p *webPort) poolUsers(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	err := fsm.Validate(fsm.SetSlots{Lock: lock})
+	err := schema.Validate(schema.SetSlots{Lock: lock})
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return
@@ -41,8 +41,8 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	c := changedPool(fsm.SetSlots{}, req, orderedBy(who))
-	err := fsm.Validate(c)
+	c := changedPool(schema.SetSlots{}, req, orderedBy(who))
+	err := schema.Validate(c)
 	if req.Clear == (req.Count != 0) {
 		err = errors.New(`give either a "count" of 1 or more, or "clear"`)
 	}
@@ -62,7 +62,7 @@ func (p *webPort) setSlots(w http.ResponseWriter, r *http.Request) {
 }
 
 // changedPool applies a request to the settings of a pool. It keeps those that the request leaves out.
-func changedPool(c fsm.SetSlots, req api.SlotsRequest, by string) fsm.SetSlots {
+func changedPool(c schema.SetSlots, req api.SlotsRequest, by string) schema.SetSlots {
 	c.Lock, c.Count, c.By = transport.FromUTF8(req.Lock), req.Count, by
 	if req.PerUser != nil {
 		c.PerUser = *req.PerUser
@@ -71,24 +71,24 @@ func changedPool(c fsm.SetSlots, req api.SlotsRequest, by string) fsm.SetSlots {
 		c.Fair = *req.Fair
 	}
 	if req.MaxHold != nil {
-		c.MaxHold = fsm.Millis(*req.MaxHold)
+		c.MaxHold = schema.Millis(*req.MaxHold)
 	}
 	return c
 }
 
-func (p *webPort) storeCount(ctx context.Context, c fsm.SetSlots, req api.SlotsRequest) (a api.SlotsAnswer, err error) {
+func (p *webPort) storeCount(ctx context.Context, c schema.SetSlots, req api.SlotsRequest) (a api.SlotsAnswer, err error) {
 	if !req.Clear {
 		old, err := p.pool(ctx, c.Lock)
 		if err != nil {
 			return a, err
 		}
-		c = changedPool(fsm.SetSlots{PerUser: old.PerUser, Fair: old.Fair, MaxHold: fsm.Millis(old.MaxHold)}, req, c.By)
+		c = changedPool(schema.SetSlots{PerUser: old.PerUser, Fair: old.Fair, MaxHold: schema.Millis(old.MaxHold)}, req, c.By)
 	}
 	res, err := p.node.Submit(ctx, c)
 	switch {
 	case err != nil:
 		return a, fmt.Errorf("the count may or may not have changed: %w", err)
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		return a, Refusal(res.Reason)
 	}
 	a.Pool, err = p.pool(ctx, c.Lock)

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
@@ -51,7 +51,7 @@ var errLost = errors.New("events were lost")
 
 // Source is the server's side.
 type Source struct {
-	subscribe     func(buffer int) (<-chan fsm.Event, func())
+	subscribe     func(buffer int) (<-chan schema.Event, func())
 	users, admins *ledger.Ledger
 
 	mu      sync.Mutex
@@ -59,13 +59,13 @@ type Source struct {
 }
 
 type stream struct {
-	events <-chan fsm.Event
+	events <-chan schema.Event
 	cancel func()
 	expiry *time.Timer
 }
 
 // NewSource returns a Source of the events that subscribe delivers. It counts its streams in users.
-func NewSource(subscribe func(buffer int) (<-chan fsm.Event, func()), users *ledger.Ledger) *Source {
+func NewSource(subscribe func(buffer int) (<-chan schema.Event, func()), users *ledger.Ledger) *Source {
 	return &Source{subscribe: subscribe, users: users, admins: ledger.New(share.Streams, maxAdminStreams), streams: make(map[string]*stream)}
 }
 

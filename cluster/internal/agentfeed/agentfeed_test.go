@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
@@ -21,7 +21,7 @@ func TestStreamEndsRatherThanSkipAnEvent(t *testing.T) {
 		defer stop()
 		time.Sleep(3 * keepTime) // an idle stream stays open
 		for i := range 3 * ahead {
-			f.Publish([]fsm.Event{{Kind: fsm.EventGranted, Fence: fsm.Fence(i)}})
+			f.Publish([]schema.Event{{Kind: schema.EventGranted, Fence: schema.Fence(i)}})
 		}
 		var n uint64
 		for e := range events {

@@ -2,7 +2,7 @@ package clientport
 
 import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -50,7 +50,7 @@ func (s *session) checkRules(q *transport.Request) *transport.Fault {
 // checkHold returns an error if the client may not release, change or anchor the hold that it
 // names. A hold that this connection already has stays usable, even if the rules have changed.
 func (s *session) checkHold(q *transport.Request) error {
-	if s.held[fsm.Fence(q.Fence)] != nil {
+	if s.held[schema.Fence(q.Fence)] != nil {
 		return nil
 	}
 	if err := s.cfg.Access.MayTake(s.caller(q), q.Locks); err != nil {
@@ -59,7 +59,7 @@ func (s *session) checkHold(q *transport.Request) error {
 	if q.Fence == 0 {
 		return s.cfg.Access.MayRelease(s.ctx, s.caller(q), q.User, q.Locks)
 	}
-	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Fence))
+	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), schema.Fence(q.Fence))
 	if err != nil || exists {
 		return err
 	}
@@ -73,7 +73,7 @@ func (s *session) checkOwner(q *transport.Request) *transport.Fault {
 	}
 	r := access.OwnerRequest{Owner: q.User, Locks: q.Locks, ID: q.ID}
 	if q.Verb != transport.VerbLock {
-		r.Fence = fsm.Fence(q.Fence)
+		r.Fence = schema.Fence(q.Fence)
 	}
 	if r.Fence == 0 && (r.Owner == "" || len(r.Locks) == 0) { // it names no hold
 		return nil
@@ -84,7 +84,7 @@ func (s *session) checkOwner(q *transport.Request) *transport.Fault {
 		return nil
 	}
 	matchesOnlyItsID := q.Verb == transport.VerbUnlock && q.ID != [16]byte{}
-	mayFollowHold := q.Verb == transport.VerbOutput // the history checks it: see fsm.Output
+	mayFollowHold := q.Verb == transport.VerbOutput // the history checks it: see schema.Output
 	if err == nil && !exists && r.Fence != 0 && !matchesOnlyItsID && !mayFollowHold {
 		err = s.checkMissingHold(q)
 	}
@@ -100,7 +100,7 @@ func (s *session) needsOwnerCheck(q *transport.Request) bool {
 	case transport.VerbLock:
 		return s.cfg.Access.ChecksOwners(s.caller(q)) && (q.ID == [16]byte{} || hasPublicID(q))
 	case transport.VerbUnlock, transport.VerbRenew, transport.VerbMove, transport.VerbOutput:
-		return s.held[fsm.Fence(q.Fence)] == nil && s.cfg.Access.ChecksOwners(s.caller(q))
+		return s.held[schema.Fence(q.Fence)] == nil && s.cfg.Access.ChecksOwners(s.caller(q))
 	case transport.VerbKeptBy:
 		namesContainers := q.Outside != 0 && onlyKeepsLock(q)
 		return !namesContainers && s.cfg.Access.ChecksOwners(s.caller(q))
@@ -130,7 +130,7 @@ func (s *session) checkMissingHold(q *transport.Request) error {
 		// The hold may have ended with its process just before this UNLOCK arrived. The table
 		// still needs the exit status that the request carries, so let the request through.
 		// That is safe: a fence is granted only once, so the request cannot end a later hold.
-		if cause, _ := s.node.Ended(s.ctx, fsm.Fence(q.Fence)); cause == fsm.CauseProcessGone {
+		if cause, _ := s.node.Ended(s.ctx, schema.Fence(q.Fence)); cause == schema.CauseProcessGone {
 			return nil
 		}
 	}
@@ -138,11 +138,11 @@ func (s *session) checkMissingHold(q *transport.Request) error {
 		s.reportUnknownHolder(q)
 	}
 	s.tellCause(q)
-	return notHeldFault(q, fsm.Result{})
+	return notHeldFault(q, schema.Result{})
 }
 
 // visibleTable returns the holds and waiters that the client may list.
-func (s *session) visibleTable(q *transport.Request) (fsm.Table, error) {
+func (s *session) visibleTable(q *transport.Request) (schema.Table, error) {
 	t, err := s.node.Table(s.ctx, false)
 	return s.cfg.Access.Visible(s.caller(q), t), err
 }

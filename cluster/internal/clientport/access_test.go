@@ -13,13 +13,13 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 // The job is killed, and only its container keeps the lock.
 func TestStatedNameCannotSayThatTheWorkOfAProvenUserHasEnded(t *testing.T) {
-	id, process := fsm.RequestID{1}, fsm.Process{Host: "w1", PID: 7}
+	id, process := schema.RequestID{1}, schema.Process{Host: "w1", PID: 7}
 	for _, c := range []struct{ settings, answer, holder string }{
 		{"outside 2", "prove your name", "ann"},
 		{"synced 1 b/1", "prove your name", "ann"},
@@ -31,10 +31,10 @@ func TestStatedNameCannotSayThatTheWorkOfAProvenUserHasEnded(t *testing.T) {
 		{fmt.Sprintf("outside 2\nrequest %x", id[:]), "locked 1", ""},
 	} {
 		n := nodetest.New(t)
-		n.Apply(fsm.UseFormat{Format: fsm.LatestFormat}, nil)
-		fence := n.Apply(fsm.Acquire{Owner: "ann", ID: id, Locks: []string{"a"}, Process: process, Autounlock: true, Proven: true}, nil).Fence
-		n.Apply(fsm.NoteOutside{Owner: "ann", Fence: fence, Turn: 1, Text: "db"}, nil)
-		n.Apply(fsm.ProcessGone{Process: process, Fences: []fsm.Fence{fence}}, nil)
+		n.Apply(schema.UseFormat{Format: schema.LatestFormat}, nil)
+		fence := n.Apply(schema.Acquire{Owner: "ann", ID: id, Locks: []string{"a"}, Process: process, Autounlock: true, Proven: true}, nil).Fence
+		n.Apply(schema.NoteOutside{Owner: "ann", Fence: fence, Turn: 1, Text: "db"}, nil)
+		n.Apply(schema.ProcessGone{Process: process, Fences: []schema.Fence{fence}}, nil)
 
 		holds := func(context.Context, access.HoldQuery) ([]access.Hold, error) {
 			return []access.Hold{{Fence: fence, Owner: "ann", Locks: []string{"a"}, Proven: true, ID: id}}, nil

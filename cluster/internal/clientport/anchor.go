@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,7 +19,7 @@ func (s *session) anchor(q *transport.Request) bool {
 		return s.refuse(transport.Faultf(transport.WordElsewhere, "the request is meant for another node"))
 	}
 	p := processOf(q)
-	lift, err := s.node.Anchor(p, fsm.Fence(q.Fence), s.endAnchor)
+	lift, err := s.node.Anchor(p, schema.Fence(q.Fence), s.endAnchor)
 	if err != nil {
 		for _, w := range s.node.Watchers(s.ctx, p) {
 			s.out = transport.AppendWatcher(s.out, w)

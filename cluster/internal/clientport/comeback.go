@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/streams"
 )
 
@@ -58,11 +58,11 @@ func (s *session) awaitComeback(h *sessionHold, granted bool) {
 	defer t.Stop()
 	for left := comebackTime; left > 0 && s.ctx.Err() == nil; left -= comebackEvery {
 		for _, n := range s.takeNotices() {
-			if n.hold == h && n.event.Kind == fsm.EventSuperseded {
+			if n.hold == h && n.event.Kind == schema.EventSuperseded {
 				h.claim.Forget()
 				return
 			}
-			granted = granted || n.hold == h && n.event.Kind == fsm.EventGranted
+			granted = granted || n.hold == h && n.event.Kind == schema.EventGranted
 		}
 		if granted {
 			left = min(left, probeTime(&h.request))

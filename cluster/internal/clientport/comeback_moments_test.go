@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
@@ -24,7 +24,7 @@ type lateAnswers struct {
 	answer chan struct{}
 }
 
-func (n lateAnswers) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (Claim, fsm.Result, error) {
+func (n lateAnswers) Acquire(ctx context.Context, a schema.Acquire, notify func(schema.Event)) (Claim, schema.Result, error) {
 	claim, res, err := n.Node.Acquire(ctx, a, notify)
 	if a.Owner != "first" || a.Turn != 1 {
 		return claim, res, err

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
 
@@ -57,7 +57,7 @@ func (q queue) ask(user string, id, turn int) {
 	synctest.Wait()
 }
 
-func (q queue) release() { q.node.Apply(fsm.Release{Owner: "X", Locks: []string{"a"}}, nil) }
+func (q queue) release() { q.node.Apply(schema.Release{Owner: "X", Locks: []string{"a"}}, nil) }
 
 func (q queue) wantHolder(after time.Duration, want string) {
 	q.t.Helper()

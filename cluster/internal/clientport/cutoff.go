@@ -3,7 +3,7 @@ package clientport
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -72,7 +72,7 @@ func (s *Server) wakeImpatientHolders() {
 	defer s.mu.Unlock()
 	for ss := range s.sessions {
 		if ss.isImpatient(leaderless) && ss.quiet() < 2*holdtime.PingInterval+time.Duration(ss.rest.Load()) {
-			ss.notify(&sessionHold{}, fsm.Event{})
+			ss.notify(&sessionHold{}, schema.Event{})
 		}
 	}
 }

@@ -3,13 +3,13 @@ package clientport
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/streams"
 	"github.com/lockerd/lockerd/transport"
 )
 
 const (
-	rollCallTime = time.Duration(fsm.RollCallTime) * time.Millisecond
+	rollCallTime = time.Duration(schema.RollCallTime) * time.Millisecond
 
 	// headStartPause is the time between two tries of a LOCK without "block" during a holder's head start.
 	headStartPause = 500 * time.Millisecond
@@ -21,7 +21,7 @@ const (
 
 // isRoutine reports whether a renewal of h may wait for those of other jobs. Only a hold with a failover time
 // reports its pin, and the cluster must learn of a new pin at once. The session knows that time only from a LOCK.
-func (h *sessionHold) isRoutine(pin fsm.Pin, arrived time.Time) bool {
+func (h *sessionHold) isRoutine(pin schema.Pin, arrived time.Time) bool {
 	hasFailover, newPin := pin.Turn != 0, pin.Pinned && !h.pinned
 	age := arrived.Sub(h.renewed)
 	pausesSoon := h.request.Failover > 0 && age >= h.request.Failover/2
@@ -102,7 +102,7 @@ func (s *session) waitWhileAbsent(h *sessionHold) bool {
 	return s.waitWhileStopped(h, func() bool { return s.isAbsent(h) })
 }
 
-// awaitHeadStart repeats a LOCK without "block" after a pause: see fsm.ReasonHeadStart.
+// awaitHeadStart repeats a LOCK without "block" after a pause: see schema.ReasonHeadStart.
 func (s *session) awaitHeadStart(h *sessionHold) bool {
 	if s.proto >= 2 && h.request.Progress { // otherwise the try could reach its deadline
 		s.out = transport.AppendAlive(s.out, headStartPause+newsSlack)
@@ -117,17 +117,17 @@ func (s *session) awaitHeadStart(h *sessionHold) bool {
 }
 
 // standIn answers a RENEW that leaves the hold's notices with their connection.
-func (s *session) standIn(q *transport.Request, c fsm.Renew) bool {
+func (s *session) standIn(q *transport.Request, c schema.Renew) bool {
 	s.cfg.Holders.noteStandIn(s, c.Fence)
 	res, err := s.node.Submit(s.ctx, c)
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
-	case res.Code == fsm.NotHeld:
+	case res.Code == schema.NotHeld:
 		s.reportUnknownHolder(q)
 		s.tellCause(q)
 		return s.refuse(notHeldFault(q, res))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		return s.refuse(refusedFault(res))
 	case res.Ending != nil:
 		s.out = transport.AppendEnding(s.out, q.Fence, causeWord(res.Ending.Cause), res.Ending.By)

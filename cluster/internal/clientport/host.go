@@ -4,7 +4,7 @@ import (
 	"net"
 	"regexp"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -38,7 +38,7 @@ func (s *session) addBoot(q *transport.Request) {
 
 // maySee reports whether a client of the given boot may look for a holder by its pid. The client compares only
 // host names, so it would report the death of any holder that has its name, but runs in another container or boot.
-func maySee(boot string, holder fsm.Process) bool {
+func maySee(boot string, holder schema.Process) bool {
 	own, its := ident.ParseBoot(boot), ident.ParseBoot(holder.Boot)
 	return its.IsZero() || own.IsZero() && !its.InContainer() || own.SharesPids(its)
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestClientsOfOtherProtocols sends HTTP and TLS to the port for clients. Each client gets an
@@ -53,7 +53,7 @@ func TestClientsWithoutAHostName(t *testing.T) {
 	expect(t, c, "owner \nlocked 0\n\n\n")
 	io.WriteString(c, "LOCK\n")
 	expect(t, c, "owner h1_41_me\nlocked 1\nlockname a\n\n\n")
-	if err := n.Dead(t.Context(), fsm.Process{Host: "h1", PID: 41}); err != nil {
+	if err := n.Dead(t.Context(), schema.Process{Host: "h1", PID: 41}); err != nil {
 		t.Fatal(err)
 	}
 	if got := n.Holder("a"); got != "" {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -15,7 +15,7 @@ import (
 func (s *session) userOf(q *transport.Request) string { return s.caller(q).UserFor(q.User) }
 
 // withUser makes a request count for its user, whatever its owner says.
-func (s *session) withUser(a fsm.Acquire, q *transport.Request) fsm.Acquire {
+func (s *session) withUser(a schema.Acquire, q *transport.Request) schema.Acquire {
 	user := s.userOf(q)
 	if user != a.UserName() {
 		a.User = user
@@ -60,7 +60,7 @@ func (s *session) refuseWithdrawn(h *sessionHold, answer *transport.Fault) bool 
 	defer cancel()
 	gaveUp := s.noteGiveUp(ctx, h, answer)
 	if !gaveUp {
-		s.reportWait(ctx, h, func(c *fsm.GiveUp) { c.Exit = fsm.ExitNotRun }) // see passOver
+		s.reportWait(ctx, h, func(c *schema.GiveUp) { c.Exit = schema.ExitNotRun }) // see passOver
 	}
 	return s.refuse(answer)
 }
@@ -81,9 +81,9 @@ func (s *session) noteGiveUp(ctx context.Context, h *sessionHold, answer error) 
 func (s *session) noteCancel(ctx context.Context, h *sessionHold, x transport.Extras) (failed bool) {
 	switch {
 	case x.Away:
-		s.reportWait(ctx, h, func(c *fsm.GiveUp) { c.Lost, c.Reason = true, x.Reason })
+		s.reportWait(ctx, h, func(c *schema.GiveUp) { c.Lost, c.Reason = true, x.Reason })
 	case x.Exit.Known && x.Exit.Status != 0:
-		s.reportWait(ctx, h, func(c *fsm.GiveUp) { c.Exit, c.Reason = fsm.Unstarted(x.Exit.Status), x.Reason })
+		s.reportWait(ctx, h, func(c *schema.GiveUp) { c.Exit, c.Reason = schema.Unstarted(x.Exit.Status), x.Reason })
 	default:
 		return false
 	}
@@ -92,16 +92,16 @@ func (s *session) noteCancel(ctx context.Context, h *sessionHold, x transport.Ex
 
 // callOf returns the Call of a request whose other terms are in a. Some terms already say that one run stands for
 // another, so they imply the lock as the name of the job.
-func callOf(q *transport.Request, a *fsm.Acquire) (c fsm.Call, implied bool) {
-	c = fsm.Call(q.Call)
+func callOf(q *transport.Request, a *schema.Acquire) (c schema.Call, implied bool) {
+	c = schema.Call(q.Call)
 	standsForOthers := q.Once != 0 || q.Newest || q.Replace || q.Movable || q.Job.Resumes
 	switch {
 	case c.Digest == 0 && c.Name == "":
-		return fsm.Call{}, false
+		return schema.Call{}, false
 	case c.Digest == 0: // the client only names its job
 		c.Digest = 1<<32 | uint64(crc32.ChecksumIEEE([]byte(c.Name)))
 	case c.Name == "" && standsForOthers && len(a.Locks) > 0:
-		c.Name, implied = slices.MinFunc(a.Jobs(), fsm.JobID.Compare).Lock, true
+		c.Name, implied = slices.MinFunc(a.Jobs(), schema.JobID.Compare).Lock, true
 	}
 	return c, implied
 }
@@ -110,7 +110,7 @@ func callOf(q *transport.Request, a *fsm.Acquire) (c fsm.Call, implied bool) {
 func (s *session) noteLost(h *sessionHold) {
 	ctx, cancel := context.WithTimeout(s.ctx, comebackTime)
 	defer cancel()
-	s.reportWait(ctx, h, func(c *fsm.GiveUp) { c.Lost = true })
+	s.reportWait(ctx, h, func(c *schema.GiveUp) { c.Lost = true })
 }
 
 // passOver takes a waiter that does not answer out of the table. Only this node then knows of the request, and may
@@ -120,15 +120,15 @@ func (s *session) passOver(h *sessionHold) {
 	defer cancel()
 	brief, stop := context.WithTimeout(ctx, probeTime(&h.request)/4) // a short lease must not run out meanwhile
 	defer stop()
-	s.reportWait(brief, h, func(c *fsm.GiveUp) { c.Lost, c.Reason = true, "the waiting call was stopped, killed or cut off" })
+	s.reportWait(brief, h, func(c *schema.GiveUp) { c.Lost, c.Reason = true, "the waiting call was stopped, killed or cut off" })
 	h.claim.Withdraw(ctx)
 }
 
 // reportWait sends a GiveUp if the cluster keeps results of the request's job.
-func (s *session) reportWait(ctx context.Context, h *sessionHold, describe func(*fsm.GiveUp)) {
+func (s *session) reportWait(ctx context.Context, h *sessionHold, describe func(*schema.GiveUp)) {
 	q := &h.request
 	a := s.withUser(acquireCommand(q), q)
-	if a.Call == (fsm.Call{}) || s.ctx.Err() != nil {
+	if a.Call == (schema.Call{}) || s.ctx.Err() != nil {
 		return
 	}
 	c := a.GiveUp(h.claim.Ask(), millis(time.Since(h.arrived)))
@@ -151,16 +151,16 @@ func (s *session) noteFailure(q *transport.Request) bool {
 		return false
 	}
 	a := s.withUser(acquireCommand(q), q)
-	c := a.GiveUp(fsm.Ask{}, fsm.Millis(q.Call.Age))
+	c := a.GiveUp(schema.Ask{}, schema.Millis(q.Call.Age))
 	c.Exit, c.Reason = exitOf(q.Exit), q.Reason
 	if q.Away {
-		c.Exit, c.Lost, c.Waited = fsm.ExitUnknown, true, 0 // the age of its Call covers the wait
+		c.Exit, c.Lost, c.Waited = schema.ExitUnknown, true, 0 // the age of its Call covers the wait
 	}
 	res, err := s.node.Submit(s.ctx, c)
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		return s.refuse(refusedFault(res))
 	}
 	return s.answer(transport.Status{})

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -35,9 +35,9 @@ func TestStoppedWaiterKeepsItsWaitLimit(t *testing.T) {
 	lines := bufio.NewScanner(c)
 	for lines.Scan() && !strings.HasPrefix(lines.Text(), "error") {
 		if lines.Text() == "print_waiting X" {
-			n.Apply(fsm.Acquire{Owner: "N", Locks: []string{"a"}, Block: true}, nil)
+			n.Apply(schema.Acquire{Owner: "N", Locks: []string{"a"}, Block: true}, nil)
 			stop(true)
-			n.Apply(fsm.Release{Owner: "X", Locks: []string{"a"}}, nil)
+			n.Apply(schema.Release{Owner: "X", Locks: []string{"a"}}, nil)
 			must(t, waitUntil("S is passed over", func() bool { return n.Holder("a") == "N" }))
 			stop(false)
 		}

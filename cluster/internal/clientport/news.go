@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/sockstate"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -46,7 +46,7 @@ type subscriber struct {
 	wake    func()
 	unsent  atomic.Pointer[[]byte]
 	soon    atomic.Bool // the line "soon" is unsent
-	ticket  fsm.Ticket
+	ticket  schema.Ticket
 	queue   *localQueue // nil after unsubscribe
 	index   int         // in queue
 
@@ -189,12 +189,12 @@ func (v *subscriber) appendPromise(dst []byte) []byte {
 }
 
 // subscribe begins the news for a waiting LOCK. It returns nil if there will be none.
-func (s *session) subscribe(h *sessionHold, place int, ticket fsm.Ticket) *subscriber {
+func (s *session) subscribe(h *sessionHold, place int, ticket schema.Ticket) *subscriber {
 	d, now := s.cfg.news, time.Now()
 	if d == nil || s.proto < 2 || h.request.News == transport.NewsNone {
 		return nil
 	}
-	v := &subscriber{request: &h.request, place: place, ticket: ticket, since: now, told: now, pause: newsTick, wake: func() { s.notify(h, fsm.Event{}) }}
+	v := &subscriber{request: &h.request, place: place, ticket: ticket, since: now, told: now, pause: newsTick, wake: func() { s.notify(h, schema.Event{}) }}
 	v.mayAsk = s.cfg.Access.MayLearn(s.caller(v.request), h.request.Locks)
 	// The first news comes soon. But a burst of requests can delay it, and checks would add to that load.
 	s.out = transport.AppendAlive(s.out, newsSlack+min(time.Duration(max(place, 1))*newsTick, maxNewsPause))

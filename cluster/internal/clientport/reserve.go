@@ -3,38 +3,38 @@ package clientport
 import (
 	"crypto/sha256"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // passOf hashes a ticket's secret, so that no log, snapshot or backup has a usable ticket.
-func passOf(t transport.Ticket) (p fsm.Pass) {
+func passOf(t transport.Ticket) (p schema.Pass) {
 	if t != (transport.Ticket{}) {
 		sum := sha256.Sum256(t.Secret[:])
-		p = fsm.Pass{Fence: fsm.Fence(t.Fence), Seal: fsm.Seal(sum[:])}
+		p = schema.Pass{Fence: schema.Fence(t.Fence), Seal: schema.Seal(sum[:])}
 	}
 	return p
 }
 
 // lockPass returns the Pass of a LOCK.
-func lockPass(q *transport.Request) fsm.Pass {
+func lockPass(q *transport.Request) schema.Pass {
 	if q.Divide != 0 {
-		return fsm.Pass{Fence: fsm.Fence(q.Divide)}
+		return schema.Pass{Fence: schema.Fence(q.Divide)}
 	}
 	return passOf(q.Ticket)
 }
 
 // checkTicket applies the lock rules to all locks of the ticket's reservation.
 func (s *session) checkTicket(q *transport.Request) error {
-	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), fsm.Fence(q.Ticket.Fence))
+	exists, err := s.cfg.Access.MayUse(s.ctx, s.caller(q), schema.Fence(q.Ticket.Fence))
 	if err == nil && !exists {
-		return staleFault(fsm.ReasonStale)
+		return staleFault(schema.ReasonStale)
 	}
 	return err
 }
 
 // useTicket answers RESERVE, EXTEND and UNRESERVE. The answer is "locked" if the reservation still holds its locks.
-func (s *session) useTicket(q *transport.Request, c fsm.Command) bool {
+func (s *session) useTicket(q *transport.Request, c schema.Command) bool {
 	if s.flush() != nil {
 		return false
 	}
@@ -42,9 +42,9 @@ func (s *session) useTicket(q *transport.Request, c fsm.Command) bool {
 	switch {
 	case err != nil:
 		return s.refuse(fault(err))
-	case res.Code == fsm.NotHeld:
+	case res.Code == schema.NotHeld:
 		return s.refuse(staleFault(res.Reason))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		return s.refuse(refusedFault(res))
 	}
 	held := q.Verb != transport.VerbUnreserve || res.Ending != nil

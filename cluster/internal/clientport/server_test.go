@@ -18,7 +18,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // talk sends a request, and returns everything that comes until the server closes the
@@ -116,7 +116,7 @@ func TestSilentHoldersStayConnected(t *testing.T) {
 	}
 	n.Advance(5001)
 	expect(t, holder, "lost 2 limit\n")
-	n.Apply(fsm.Break{Locks: []string{"a"}}, nil)
+	n.Apply(schema.Break{Locks: []string{"a"}}, nil)
 	expect(t, waiter, "print_obtained\nowner W\nlocked 1\nlockname a\n\n\n")
 
 	// After the end of its hold, the client may be silent for the time Config.Idle. Then the
@@ -201,7 +201,7 @@ func TestUndeliveredGrantIsUndone(t *testing.T) {
 		io.WriteString(near, "user U\nlocks "+lock+"\nblock 1\nLOCK\n")
 		if lock == "b" {
 			expect(t, near, "print_waiting X\n")
-			n.Apply(fsm.Break{Locks: []string{"b"}}, nil)
+			n.Apply(schema.Break{Locks: []string{"b"}}, nil)
 		}
 		<-over
 		if got := n.Holder(lock); got != "" {
@@ -334,7 +334,7 @@ func TestNewClientsAreRefusedWithoutALeader(t *testing.T) {
 					return err == nil && info.Mode().Perm() == 0o772
 				}))
 			}
-			n.Apply(fsm.Break{Locks: []string{"a"}}, nil)
+			n.Apply(schema.Break{Locks: []string{"a"}}, nil)
 			expect(t, w, "print_obtained\nowner W\nlocked 1\nlockname a\n\n\n")
 		})
 	}
@@ -393,7 +393,7 @@ func TestStoppingNodeSendsClientsElsewhere(t *testing.T) {
 	if q := n.QueueLen("a"); q != 2 {
 		t.Errorf("%d requests are queued, want 2", q)
 	}
-	n.Apply(fsm.Break{Locks: []string{"a"}}, nil) // W is next, but it has gone, so S gets the lock
+	n.Apply(schema.Break{Locks: []string{"a"}}, nil) // W is next, but it has gone, so S gets the lock
 	expect(t, staying, "print_obtained\nowner S\nlocked 1\nlockname a\nfence 3\n\n\n")
 	if h := n.Holder("a"); h != "S" {
 		t.Errorf("lock a is held by %q, want S", h)
@@ -527,7 +527,7 @@ func TestStoppedWaiterIsPassedOver(t *testing.T) {
 		n.StoppedPIDs = map[int32]bool{41: is}
 	}
 	stop(true)
-	n.Apply(fsm.Release{Owner: "X", Locks: []string{"a"}}, nil)
+	n.Apply(schema.Release{Owner: "X", Locks: []string{"a"}}, nil)
 	expect(t, next, "print_obtained\nowner N\nlocked 1\nlockname a\n\n\n")
 	stop(false)
 	expect(t, stopped, "print_waiting N\n")
@@ -550,7 +550,7 @@ func TestStoppedWaiterHearsOfItsLoss(t *testing.T) {
 	n.Mu.Lock()
 	n.StoppedPIDs = map[int32]bool{41: true}
 	n.Mu.Unlock()
-	n.Apply(fsm.Release{Owner: "X", Locks: []string{"a"}}, nil)
+	n.Apply(schema.Release{Owner: "X", Locks: []string{"a"}}, nil)
 	n.Advance(5001)
 	expect(t, c, "lost 2 limit\n")
 }

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
@@ -47,7 +47,7 @@ func askAsPerl(c net.Conn, user string) {
 }
 
 func releaseAs(n *nodetest.Node, owner string) {
-	n.Apply(fsm.Release{Owner: owner, Locks: []string{"a"}}, nil)
+	n.Apply(schema.Release{Owner: owner, Locks: []string{"a"}}, nil)
 }
 
 // perlSite is a server in virtual time, at which X holds the lock a. It keeps two connections of silent hosts.
@@ -204,7 +204,7 @@ func TestKeptWaiterHidesNoSignOfLife(t *testing.T) {
 		holders := p.server.cfg.Holders
 		wantAsked := func(want int) {
 			t.Helper()
-			if got := len(holders.some(&holders.waiters, fsm.Origin{})); got != want {
+			if got := len(holders.some(&holders.waiters, schema.Origin{})); got != want {
 				t.Errorf("%d waiters are asked for a sign of life, want %d", got, want)
 			}
 		}

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -32,7 +32,7 @@ var errNoSign = errors.New("the client gives no sign of life")
 // probe reports a grant once the waiter has shown that it runs. Until then the client knows nothing
 // of the grant, so it is safe to take the grant back. If the client knows no probes, its kernel answers
 // a roll call instead. probe reports whether the session goes on.
-func (s *session) probe(h *sessionHold, grant fsm.Event) bool {
+func (s *session) probe(h *sessionHold, grant schema.Event) bool {
 	if h.request.Probe {
 		s.out = transport.AppendProbe(s.out)
 	} else {

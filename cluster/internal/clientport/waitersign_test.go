@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestFormerWaiterIsHeardBeforeItsFirstPing(t *testing.T) {
@@ -36,7 +36,7 @@ func TestFormerWaiterIsHeardBeforeItsFirstPing(t *testing.T) {
 		}
 	}
 	isHeard := func() bool {
-		signs := holders.Signs([]hosts.Sought{{Fences: []fsm.Fence{2}}})
+		signs := holders.Signs([]hosts.Sought{{Fences: []schema.Fence{2}}})
 		return slices.ContainsFunc(signs, func(s hosts.Sign) bool { return s.Voice == hosts.VoiceWaiter })
 	}
 	ann, bob := connect(), connect()

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/pidwatch"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -101,7 +101,7 @@ func (s *watchSession) heard(w *processWatch, r pidwatch.Report) {
 		w.report.Birth = r.Birth
 	}
 	if len(s.unsent) == 0 {
-		s.notify(&sessionHold{}, fsm.Event{})
+		s.notify(&sessionHold{}, schema.Event{})
 	}
 	if !w.unsent {
 		w.unsent, s.unsent = true, append(s.unsent, w)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -26,7 +26,7 @@ const (
 // line may cost a request to another node.
 type commands struct {
 	mu    sync.Mutex
-	lines map[fsm.Process]string
+	lines map[schema.Process]string
 	since time.Time // when lines was last emptied
 }
 
@@ -58,13 +58,13 @@ func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin boo
 }
 
 // known returns the cached command lines of the rows, and the processes that are not cached.
-func (c *commands) known(rows []*party) (lines map[fsm.Process]string, missing []fsm.Process) {
+func (c *commands) known(rows []*party) (lines map[schema.Process]string, missing []schema.Process) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lines == nil || time.Since(c.since) > commandsKept {
-		c.lines, c.since = make(map[fsm.Process]string), time.Now()
+		c.lines, c.since = make(map[schema.Process]string), time.Now()
 	}
-	lines = make(map[fsm.Process]string)
+	lines = make(map[schema.Process]string)
 	for _, r := range rows {
 		if _, seen := lines[r.Process]; seen || r.Process.PID == 0 {
 			continue

@@ -33,7 +33,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -41,7 +41,7 @@ const (
 	clusterWait = 2 * time.Second
 
 	// maxQuery leaves room for the longest name of a lock, with every byte escaped.
-	maxQuery = 4 * fsm.MaxName
+	maxQuery = 4 * schema.MaxName
 
 	policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 		"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
@@ -54,17 +54,17 @@ type Node interface {
 	// as much as a snapshot.
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
-	Table(ctx context.Context, stale bool) (fsm.Table, error)
+	Table(ctx context.Context, stale bool) (schema.Table, error)
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
 	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 	History(ctx context.Context, q history.Query) (history.Page, error)
 	Jobs(ctx context.Context, q history.JobQuery) (api.Jobs, error)
 	// Commands returns the command line of each process, with blanks between the arguments,
 	// or "" if it is not known.
-	Commands(ctx context.Context, list []fsm.Process) []string
+	Commands(ctx context.Context, list []schema.Process) []string
 	// Subscribe's channel is closed when the subscriber falls behind or cancels, when a
 	// snapshot replaces the table, and when the node stops.
-	Subscribe(buffer int) (<-chan fsm.Event, func())
+	Subscribe(buffer int) (<-chan schema.Event, func())
 	// Done's channel is closed when the node has stopped. The recorder (see [Console.Attach]) then
 	// exits. It cannot rely on its event channel, which also closes when events are lost.
 	Done() <-chan struct{}
@@ -139,7 +139,7 @@ type page struct {
 	pools  map[string]api.Pool // see allPools
 	zone   *time.Location
 	state  *state
-	table  fsm.Table // only what Who may list
+	table  schema.Table // only what Who may list
 }
 
 // serve returns the handler of a page. kind names its template, and param its query parameter, if
@@ -162,7 +162,7 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r), FromProgram: isFromProgram(r),
 		}
 		for name, values := range r.URL.Query() {
-			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {
+			if len(values[0]) <= schema.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {
 				p.params.Set(name, values[0])
 			}
 		}
@@ -225,8 +225,8 @@ func readQuery(raw, param string) (string, error) {
 	}
 	v := values.Get(param)
 	switch {
-	case len(v) > fsm.MaxName:
-		return "", fmt.Errorf("%q is longer than %d bytes", param, fsm.MaxName)
+	case len(v) > schema.MaxName:
+		return "", fmt.Errorf("%q is longer than %d bytes", param, schema.MaxName)
 	case param == "q":
 		return strings.TrimSpace(v), nil
 	case v == "":

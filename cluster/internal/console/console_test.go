@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestChartsCoverOneHour(t *testing.T) {
@@ -36,11 +36,11 @@ func FuzzQuery(f *testing.F) {
 	f.Add("caf\xe9 &#;%")
 	f.Fuzz(func(t *testing.T, raw string) {
 		for _, param := range []string{"name", "q"} {
-			if v, err := readQuery(raw, param); err == nil && len(v) > fsm.MaxName {
+			if v, err := readQuery(raw, param); err == nil && len(v) > schema.MaxName {
 				t.Fatalf("accepted %d bytes", len(v))
 			}
 		}
-		if raw == "" || len(raw) > fsm.MaxName {
+		if raw == "" || len(raw) > schema.MaxName {
 			return
 		}
 		u, err := url.Parse(lockURL(raw))

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -50,22 +50,22 @@ type arrow struct {
 // deadlocks are the known deadlocks that the viewer may see.
 type deadlocks struct {
 	texts []string
-	waits map[fsm.Ticket]bool
-	holds map[fsm.Fence]bool
-	ahead map[string][]*fsm.Wait // by lock: waiters that block a later one in the queue
+	waits map[schema.Ticket]bool
+	holds map[schema.Fence]bool
+	ahead map[string][]*schema.Wait // by lock: waiters that block a later one in the queue
 }
 
-func deadlocksOf(t fsm.Table) deadlocks {
-	d := deadlocks{waits: make(map[fsm.Ticket]bool), holds: make(map[fsm.Fence]bool), ahead: make(map[string][]*fsm.Wait)}
+func deadlocksOf(t schema.Table) deadlocks {
+	d := deadlocks{waits: make(map[schema.Ticket]bool), holds: make(map[schema.Fence]bool), ahead: make(map[string][]*schema.Wait)}
 	if len(t.Deadlocks) == 0 {
 		return d
 	}
-	waits := make(map[fsm.Ticket]*fsm.Wait)
+	waits := make(map[schema.Ticket]*schema.Wait)
 	for _, w := range t.Waits {
 		waits[w.Ticket] = w
 	}
 	for _, c := range t.Deadlocks {
-		if slices.ContainsFunc(c.Links, func(l fsm.Link) bool { return waits[l.Ticket] == nil }) {
+		if slices.ContainsFunc(c.Links, func(l schema.Link) bool { return waits[l.Ticket] == nil }) {
 			continue
 		}
 		d.texts = append(d.texts, c.Text)
@@ -80,10 +80,10 @@ func deadlocksOf(t fsm.Table) deadlocks {
 	return d
 }
 
-func (d deadlocks) hasHold(h *fsm.Hold) bool { return d.holds[h.Fence] }
-func (d deadlocks) hasWait(w *fsm.Wait) bool { return d.waits[w.Ticket] }
+func (d deadlocks) hasHold(h *schema.Hold) bool { return d.holds[h.Fence] }
+func (d deadlocks) hasWait(w *schema.Wait) bool { return d.waits[w.Ticket] }
 
-func graphOf(t fsm.Table) graph {
+func graphOf(t schema.Table) graph {
 	queues, stuck := queuesOf(t), deadlocksOf(t)
 	holding, waiting := make(map[string]bool), make(map[string]bool)
 	for _, q := range queues {
@@ -96,8 +96,8 @@ func graphOf(t fsm.Table) graph {
 	}
 	// When the graph must leave something out, known deadlocks come first. Next come the owners that
 	// both hold and wait, because other chains and cycles consist of them.
-	holderWaits := func(h *fsm.Hold) bool { return waiting[h.Owner] }
-	waiterHolds := func(w *fsm.Wait) bool { return holding[w.Request.Owner] }
+	holderWaits := func(h *schema.Hold) bool { return waiting[h.Owner] }
+	waiterHolds := func(w *schema.Wait) bool { return holding[w.Request.Owner] }
 	queues = prefer(queues, func(q *queue) bool {
 		return slices.ContainsFunc(q.holds, holderWaits) || slices.ContainsFunc(q.waits, waiterHolds)
 	})
@@ -106,7 +106,7 @@ func graphOf(t fsm.Table) graph {
 	shown := first(queues, graphLocks)
 	g := graph{More: shown.More, Deadlocks: first(stuck.texts, graphFan)}
 	owners := make(map[string]*box)
-	owner := func(name, user string, p fsm.Process) *box {
+	owner := func(name, user string, p schema.Process) *box {
 		if owners[name] == nil {
 			where, _, _ := strings.Cut(p.Host, ".")
 			if _, err := netip.ParseAddr(p.Host); err == nil {
@@ -119,14 +119,14 @@ func graphOf(t fsm.Table) graph {
 		}
 		return owners[name]
 	}
-	jobs := make(map[fsm.Outer]*box)
-	var waits []*fsm.Wait
+	jobs := make(map[schema.Outer]*box)
+	var waits []*schema.Wait
 	for _, q := range shown.Rows {
 		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), span(t.Age(q.since))), lockURL(q.name))
 		lock.Lock = true
 		for _, h := range first(prefer(prefer(q.holds, holderWaits), stuck.hasHold), graphFan).Rows {
 			connect(lock, owner(h.Owner, h.UserName(), h.Process))
-			jobs[fsm.Outer{Fence: h.Fence, ID: h.ID}] = owners[h.Owner]
+			jobs[schema.Outer{Fence: h.Fence, ID: h.ID}] = owners[h.Owner]
 		}
 		for _, w := range first(prefer(prefer(q.waits, waiterHolds), stuck.hasWait), graphFan).Rows {
 			connect(owner(w.Request.Owner, w.Request.UserName(), w.Request.Process), lock)

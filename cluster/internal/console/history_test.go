@@ -10,21 +10,21 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
-func (s site) run(a fsm.Acquire, took time.Duration, status uint8) {
+func (s site) run(a schema.Acquire, took time.Duration, status uint8) {
 	fence := s.Apply(a).Fence
 	s.Advance(took)
-	s.Apply(fsm.Release{Fence: fence, Exit: fsm.Exited(status)})
+	s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(status)})
 }
 
 func TestTimelineHasALaneForEachSlot(t *testing.T) {
 	s := serve(t)
 	s.Backdate(5 * time.Hour)
-	slots := func(owner string, n uint32) fsm.Acquire {
-		return fsm.Acquire{Owner: owner, Locks: []string{"gpu"}, Mode: fsm.Slots, Slots: 4, Extras: fsm.Extras{Terms: &fsm.Terms{Take: n}}}
+	slots := func(owner string, n uint32) schema.Acquire {
+		return schema.Acquire{Owner: owner, Locks: []string{"gpu"}, Mode: schema.Slots, Slots: 4, Extras: schema.Extras{Terms: &schema.Terms{Take: n}}}
 	}
 	s.Apply(slots("alice", 1))
 	s.run(slots("bob", 2), time.Hour, 3)
@@ -45,7 +45,7 @@ func TestOneFailureShowsAmongThousandsOfRuns(t *testing.T) {
 	s := serve(t)
 	s.Backdate(time.Hour)
 	for i := range 2000 {
-		s.run(fsm.Acquire{Owner: "ci", Locks: []string{"a"}}, time.Second, uint8(1-min(i, 1)))
+		s.run(schema.Acquire{Owner: "ci", Locks: []string{"a"}}, time.Second, uint8(1-min(i, 1)))
 	}
 	s.await("/console/lock?name=a", "", `<rect class="failed"`)
 	s.await("/console/lock?name=a", "", "1999 holds")
@@ -54,7 +54,7 @@ func TestOneFailureShowsAmongThousandsOfRuns(t *testing.T) {
 
 func TestLocksAreSortedAndBrowsedByPrefix(t *testing.T) {
 	s := serve(t)
-	s.run(fsm.Acquire{Owner: "x", Locks: []string{"db/eu/free"}}, 0, 0)
+	s.run(schema.Acquire{Owner: "x", Locks: []string{"db/eu/free"}}, 0, 0)
 	for i := range 60 {
 		s.Take(fmt.Sprint("h_1_user", 99-i), "h", 1, fmt.Sprintf("db/eu/%02d", i))
 		s.Advance(time.Second)
@@ -69,7 +69,7 @@ func TestLocksAreSortedAndBrowsedByPrefix(t *testing.T) {
 func TestLockRulesHideHistoryAndMetrics(t *testing.T) {
 	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:reader"}})
 	for _, lock := range []string{"hr/secret", "open", "open"} {
-		s.run(fsm.Acquire{Owner: "bob", Locks: []string{lock}, Extras: fsm.Extras{Once: 1000}}, time.Minute, 0)
+		s.run(schema.Acquire{Owner: "bob", Locks: []string{lock}, Extras: schema.Extras{Once: 1000}}, time.Minute, 0)
 	}
 	s.Take("secret", "h", 1, "hr/b", "open")
 	for _, path := range []string{"/v1/history", "/v1/history?lock=open", "/v1/history?prefix=h", "/v1/usage?lock=open", "/metrics"} {
@@ -92,7 +92,7 @@ func TestMetricsNameNoLocksToStrangers(t *testing.T) {
 		private, named bool
 	}{{"127.0.0.1", false, true}, {"127.0.0.1", true, false}, {"www.example.com", false, false}} {
 		n, w := consoletest.NewWith(t, access.Config{HTTPPrivate: c.private}), httptest.NewRecorder()
-		site{Node: n}.run(fsm.Acquire{Owner: "bob", Locks: []string{"nightly"}, Extras: fsm.Extras{Once: 1000}}, 0, 0)
+		site{Node: n}.run(schema.Acquire{Owner: "bob", Locks: []string{"nightly"}, Extras: schema.Extras{Once: 1000}}, 0, 0)
 		n.Server().Config.Handler.ServeHTTP(w, httptest.NewRequest("GET", "http://"+c.host+"/metrics", nil))
 		if named := strings.Contains(w.Body.String(), "nightly"); w.Code != 200 || named != c.named {
 			t.Errorf("%+v: got %d, and named is %v", c, w.Code, named)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -37,7 +37,7 @@ func (p *page) host(g *hosts.Group, left hosts.Left) hostRow {
 	case api.HostSilent:
 		r.Contact = span(time.Now().UnixMilli()-r.Heard).String() + " ago"
 	}
-	if r.Bad = g.Record.State >= fsm.HostUnwatched && r.Holds > 0; r.Bad {
+	if r.Bad = g.Record.State >= schema.HostUnwatched && r.Holds > 0; r.Bad {
 		if r.SelfFreeing < r.Holds {
 			r.Command = explain.ForgetCommand(r.Name)
 		} else {
@@ -89,7 +89,7 @@ type hostPage struct {
 
 func (c *Console) host(ctx context.Context, p *page) any {
 	groups := keep(hosts.Groups(p.table.Hosts, p.table.Origins()), func(g *hosts.Group) bool { return g.Named(p.Query) })
-	here := make(map[fsm.Origin]bool)
+	here := make(map[schema.Origin]bool)
 	for _, g := range groups {
 		for _, o := range g.Origins() {
 			here[o] = true
@@ -97,8 +97,8 @@ func (c *Console) host(ctx context.Context, p *page) any {
 	}
 	b := hostPage{Boots: describe(groups, maxRows, p.hostRows())}
 	b.Holders, b.Waiters = p.sorted(
-		keep(p.table.Holds, func(h *fsm.Hold) bool { return here[h.Process.Origin()] }),
-		keep(p.table.Waits, func(w *fsm.Wait) bool { return here[w.Request.Process.Origin()] }))
+		keep(p.table.Holds, func(h *schema.Hold) bool { return here[h.Process.Origin()] }),
+		keep(p.table.Waits, func(w *schema.Wait) bool { return here[w.Request.Process.Origin()] }))
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
 	return b
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -181,7 +181,7 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*clusterWait, fmt.Errorf("no answer within %v", 4*clusterWait))
 	defer cancel()
 	b.Output, err = history.Source(c.node.History).Output(ctx,
-		history.Query{Lock: []byte(p.Query), Fence: fsm.Fence(fence), Stale: p.Status.LeaderID == ""},
+		history.Query{Lock: []byte(p.Query), Fence: schema.Fence(fence), Stale: p.Status.LeaderID == ""},
 		func(locks []string) bool { return c.access.Sees(p.Who, locks) },
 		func(r *history.Record) error {
 			run := r.Describe(p.Who.IsAdmin())

@@ -10,20 +10,20 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 // logged runs a job that reports its output.
-func (s site) logged(user, lock, text string, status uint8) fsm.Fence {
-	a := fsm.Acquire{Owner: "h_1_" + user, Locks: []string{lock}, Process: fsm.Process{Host: "h", PID: 1}, Extras: fsm.Extras{Record: true, Command: "sh private.sh"}}
+func (s site) logged(user, lock, text string, status uint8) schema.Fence {
+	a := schema.Acquire{Owner: "h_1_" + user, Locks: []string{lock}, Process: schema.Process{Host: "h", PID: 1}, Extras: schema.Extras{Record: true, Command: "sh private.sh"}}
 	fence := s.Apply(a).Fence
-	o := fsm.Output{Owner: a.Owner, Locks: a.Locks, Fence: fence, Path: "/" + text}
+	o := schema.Output{Owner: a.Owner, Locks: a.Locks, Fence: fence, Path: "/" + text}
 	s.Apply(o)
 	s.Advance(time.Second)
 	o.Ended, o.Size, o.Tail = true, uint64(len(text)), text
 	s.Apply(o)
-	s.Apply(fsm.Release{Fence: fence, Exit: fsm.Exited(status)})
+	s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(status)})
 	return fence
 }
 
@@ -49,14 +49,14 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	s := serve(t)
 	s.Backdate(time.Hour)
-	request := func(host, lock string) fsm.Acquire {
-		return fsm.Acquire{Owner: host + "_1_ann", Locks: []string{lock}, Block: true, Process: fsm.Process{Host: host, PID: 1}, Extras: fsm.Extras{Record: true, Command: "work"}, Job: fsm.Job{Reports: true}}
+	request := func(host, lock string) schema.Acquire {
+		return schema.Acquire{Owner: host + "_1_ann", Locks: []string{lock}, Block: true, Process: schema.Process{Host: host, PID: 1}, Extras: schema.Extras{Record: true, Command: "work"}, Job: schema.Job{Reports: true}}
 	}
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 4})
 	for i, status := range []uint8{1, 1, 0} {
 		a := request("h1", "gpu")
-		a.Terms, a.Job.Digest = &fsm.Terms{Take: 1}, uint64(i+1)
-		s.Apply(fsm.Release{Fence: s.Apply(a).Fence, Exit: fsm.Exited(status)})
+		a.Terms, a.Job.Digest = &schema.Terms{Take: 1}, uint64(i+1)
+		s.Apply(schema.Release{Fence: s.Apply(a).Fence, Exit: schema.Exited(status)})
 	}
 	a := request("h1", "render")
 	a.Failover, a.Job.Resumes = 60_000, true
@@ -68,21 +68,21 @@ func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	a.Movable, a.Notice = true, 1000
 	s.Advance(time.Second)
 	fence := s.Apply(a).Fence
-	s.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "h3"})
-	s.Apply(fsm.Vacate{Host: "h3"})
-	s.Apply(fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
+	s.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "h3"})
+	s.Apply(schema.Vacate{Host: "h3"})
+	s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(169)})
 	for range 30 {
 		s.Advance(10 * time.Second)
 	}
 	s.check("/", "", "3 jobs need attention", ">render<", ">gpu<", "ann, work", "and 1 more without a name")
-	s.Apply(fsm.NoteCheckpoint{Owner: "h2_1_ann", Fence: fence + 1, Turn: 1, Continues: true})
+	s.Apply(schema.NoteCheckpoint{Owner: "h2_1_ann", Fence: fence + 1, Turn: 1, Continues: true})
 	s.check("/", "", "2 jobs need attention", ">left<", ">gpu<", "!job?name=render")
 	s.check("/console/jobs", "", ">render<", "1 running", "failed over, continued on h2")
 	s.check("/console/job?name=render", "", ">failed over, continued on h2</b>")
 	s.check("/v1/history?lock=render", "", `"failed"`, "moved_to")
 	s.check("/v1/history?failed=1", "", `"render"`, `"left"`, `"gpu"`)
 	s.check("/v1/output?lock=render", s.Token(keys.Reader), `"failed"`, "moved_to")
-	s.Apply(fsm.Dismiss{Selection: fsm.Selection{Prefix: true}})
+	s.Apply(schema.Dismiss{Selection: schema.Selection{Prefix: true}})
 	s.check("/", "", "verdict green")
 }
 
@@ -90,8 +90,8 @@ func TestNamedJobsStandBeforeExperiments(t *testing.T) {
 	s := serve(t)
 	s.Backdate(time.Hour)
 	run := func(lock, name string, digest uint64, status uint8) {
-		a := fsm.Acquire{Owner: "h_1_ann", Locks: []string{lock}, Extras: fsm.Extras{Record: true, Command: "work"}, Call: fsm.Call{Name: name, Digest: digest}}
-		s.Apply(fsm.Release{Fence: s.Apply(a).Fence, Exit: fsm.Exited(status)})
+		a := schema.Acquire{Owner: "h_1_ann", Locks: []string{lock}, Extras: schema.Extras{Record: true, Command: "work"}, Call: schema.Call{Name: name, Digest: digest}}
+		s.Apply(schema.Release{Fence: s.Apply(a).Fence, Exit: schema.Exited(status)})
 		s.Advance(time.Second)
 	}
 	run("gpu", "ci", 9, 1)

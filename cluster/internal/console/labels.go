@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // holdLabels says what distinguishes a hold from a plain exclusive one.
-func (p *page) holdLabels(h *fsm.Hold) []string {
+func (p *page) holdLabels(h *schema.Hold) []string {
 	labels := perLock(h.Locks, func(i int) string {
 		numbers := h.SlotsOf(i)
 		switch ranges := explain.SlotRanges(numbers); {
@@ -21,7 +21,7 @@ func (p *page) holdLabels(h *fsm.Hold) []string {
 		}
 		return slotAmount(h.ShareOf(h.Locks[i]).Take)
 	})
-	if h.Mode == fsm.Shared {
+	if h.Mode == schema.Shared {
 		labels = append(labels, "shared")
 	}
 	switch {
@@ -34,10 +34,10 @@ func (p *page) holdLabels(h *fsm.Hold) []string {
 }
 
 // waitLabels is like holdLabels, for a request that waits.
-func (p *page) waitLabels(q *fsm.Acquire) []string {
+func (p *page) waitLabels(q *schema.Acquire) []string {
 	labels := perLock(q.Locks, func(i int) string { return slotAmount(q.ShareOf(q.Locks[i]).Take) })
 	terms := q.Wants()
-	if q.Mode == fsm.Slots { // the amount is the same for all locks
+	if q.Mode == schema.Slots { // the amount is the same for all locks
 		labels = []string{slotAmount(max(terms.Take, 1))}
 	} else if terms.Take > 1 {
 		labels = append(labels, fmt.Sprintf("%d of its locks", terms.Take))
@@ -47,7 +47,7 @@ func (p *page) waitLabels(q *fsm.Acquire) []string {
 	for i := range labels {
 		labels[i] = "needs " + labels[i]
 	}
-	if q.Mode == fsm.Shared {
+	if q.Mode == schema.Shared {
 		labels = append(labels, "shared")
 	}
 	if q.Standby {
@@ -86,8 +86,8 @@ func slotAmount(n uint32) string {
 	return fmt.Sprint(n, " slots")
 }
 
-func (p *page) guestLabel(under fsm.Fence) string {
-	i := slices.IndexFunc(p.table.Holds, func(h *fsm.Hold) bool { return h.Fence == under })
+func (p *page) guestLabel(under schema.Fence) string {
+	i := slices.IndexFunc(p.table.Holds, func(h *schema.Hold) bool { return h.Fence == under })
 	if i < 0 {
 		return "part of another hold"
 	}
@@ -107,7 +107,7 @@ type holdEnd struct {
 }
 
 // endOf returns nil for a hold that has no limit, or is ending already.
-func (p *page) endOf(h *fsm.Hold) *holdEnd {
+func (p *page) endOf(h *schema.Hold) *holdEnd {
 	if h.Limit == 0 || h.Ending != nil {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,10 +25,10 @@ type party struct {
 	Locks    some[string]
 	Owner    string
 	User     string
-	Process  fsm.Process
+	Process  schema.Process
 	Command  string // printable
 	For      span
-	Fence    fsm.Fence
+	Fence    schema.Fence
 	Note     string          // of a waiter; printable
 	Deferred bool            // a waiter without a place
 	States   []explain.State // of a hold: those that need attention
@@ -37,15 +37,15 @@ type party struct {
 	Job      string          // empty if one of its locks has the same name
 	End      *holdEnd
 	Reason   string
-	Doubt    *fsm.Host // set if the hold may have outlived its job
-	Bad      bool      // the hold needs a person, even if no request waits
+	Doubt    *schema.Host // set if the hold may have outlived its job
+	Bad      bool         // the hold needs a person, even if no request waits
 	Break    *action
 }
 
-func (p *page) holder(h *fsm.Hold) *party {
+func (p *page) holder(h *schema.Hold) *party {
 	r := &party{Locks: first(h.Locks, maxNames), Owner: h.Owner, User: h.UserName(), Process: h.Process, For: span(p.table.Age(h.Granted)), Fence: h.Fence}
 	t := p.table
-	alone := fsm.Table{Now: t.Now, Clock: t.Clock, Hosts: t.Hosts, Sites: t.Sites, Holds: []*fsm.Hold{h}}
+	alone := schema.Table{Now: t.Now, Clock: t.Clock, Hosts: t.Hosts, Sites: t.Sites, Holds: []*schema.Hold{h}}
 	d := view.Of(alone).Hold(0)
 	r.Bad = d.NeedsPerson
 	r.States = keep(explain.States(d), func(s explain.State) bool { return s.Word != "" })
@@ -57,15 +57,15 @@ func (p *page) holder(h *fsm.Hold) *party {
 	case h.Ending != nil, h.Notice == 0 && h.Autounlock && h.Suspended == nil: // a plain break would leave a living holder its lock
 		label, path = "Break now", "/v1/break?now=1"
 	case h.Notice != 0:
-		path, effect = fmt.Sprintf("/v1/break?wait_ms=%d", fsm.MaxNotice), "The lock is free when its job has ended."
+		path, effect = fmt.Sprintf("/v1/break?wait_ms=%d", schema.MaxNotice), "The lock is free when its job has ended."
 	}
 	r.Break = p.action(label,
-		fmt.Sprintf("Break the hold of %s on %s? %s", shortName(h.Owner), elide(strings.Join(h.Locks, " "), fsm.MaxName), effect),
+		fmt.Sprintf("Break the hold of %s on %s? %s", shortName(h.Owner), elide(strings.Join(h.Locks, " "), schema.MaxName), effect),
 		path, api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
 	return r
 }
 
-func (p *page) waiter(w *fsm.Wait) *party {
+func (p *page) waiter(w *schema.Wait) *party {
 	q := w.Request
 	r := &party{Locks: first(q.Locks, maxNames), Owner: q.Owner, User: q.UserName(), Process: q.Process, For: span(p.table.Age(w.Since)), Deferred: w.Deferred}
 	switch {
@@ -73,7 +73,7 @@ func (p *page) waiter(w *fsm.Wait) *party {
 		r.Note = "passed over: its node is disconnected, or its host is drained"
 	case w.Deferred:
 		r.Note = "deferred"
-	case len(q.Locks) > 1 && q.Choice == fsm.All:
+	case len(q.Locks) > 1 && q.Choice == schema.All:
 		r.Note = "needs all of its locks"
 	case len(q.Locks) > 1 && q.Wants().Take < 2:
 		r.Note = "needs one of its locks"
@@ -105,13 +105,13 @@ func (p *page) allPools() map[string]api.Pool {
 // queue is a lock that has waiters.
 type queue struct {
 	name  string
-	waits []*fsm.Wait // in queue order: the oldest first, unless some have a priority
-	since fsm.Millis  // when the longest wait began
-	holds []*fsm.Hold
+	waits []*schema.Wait // in queue order: the oldest first, unless some have a priority
+	since schema.Millis  // when the longest wait began
+	holds []*schema.Hold
 }
 
 // queuesOf returns the locks that have waiters, the longest wait first.
-func queuesOf(t fsm.Table) (list []*queue) {
+func queuesOf(t schema.Table) (list []*queue) {
 	byName := make(map[string]*queue)
 	for _, w := range t.Waits {
 		for _, name := range w.Request.Locks {
@@ -138,7 +138,7 @@ func queuesOf(t fsm.Table) (list []*queue) {
 // pauses that the viewer may list.
 func (p *page) blocked(name string) string {
 	switch {
-	case slices.ContainsFunc(p.table.Pauses.Covering([]string{name}, ""), func(i int) bool { return p.table.Pauses[i].Scope != fsm.ScopeHost }):
+	case slices.ContainsFunc(p.table.Pauses.Covering([]string{name}, ""), func(i int) bool { return p.table.Pauses[i].Scope != schema.ScopeHost }):
 		return "grants held back"
 	case p.table.Settled > p.table.Now:
 		return "no grants after a restore"
@@ -167,7 +167,7 @@ func (c *Console) lock(ctx context.Context, p *page) any {
 		b.StoppedSlots = explain.NamedSlots(b.Pool.Stopped)
 	}
 	b.Waiters, b.Reasons = c.explainQueue(p, name, maxRows, c.whyOfPools(ctx, p, []string{name})[0])
-	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *fsm.Hold) bool { return slices.Contains(h.Locks, name) }), nil)
+	b.Holders, _ = p.sorted(keep(p.table.Holds, func(h *schema.Hold) bool { return slices.Contains(h.Locks, name) }), nil)
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
 	b.History = c.timeline(ctx, p)
 	return b
@@ -180,11 +180,11 @@ func (c *Console) whyOfPools(ctx context.Context, p *page, names []string) []api
 	if p.state.status.LeaderID == "" {
 		return whys
 	}
-	hasStops := slices.ContainsFunc(p.table.Pauses, func(v fsm.Paused) bool { return v.Scope == fsm.ScopeSlot })
+	hasStops := slices.ContainsFunc(p.table.Pauses, func(v schema.Paused) bool { return v.Scope == schema.ScopeSlot })
 	var asking sync.WaitGroup
 	for i, name := range names {
-		waitsForSlots := func(w *fsm.Wait) bool {
-			return slices.Contains(w.Request.Locks, name) && (hasStops || w.Request.ShownMode() == fsm.Slots)
+		waitsForSlots := func(w *schema.Wait) bool {
+			return slices.Contains(w.Request.Locks, name) && (hasStops || w.Request.ShownMode() == schema.Slots)
 		}
 		if p.allPools()[name].Waiters > 0 || slices.ContainsFunc(p.table.Waits, waitsForSlots) {
 			asking.Go(func() {
@@ -199,18 +199,18 @@ func (c *Console) whyOfPools(ctx context.Context, p *page, names []string) []api
 // explainQueue describes the first waiters of a lock, and gives each reason for their waits once. Like lockctl why, it
 // knows of caps and stopped slots only for the head of the queue.
 func (c *Console) explainQueue(p *page, name string, most int, why api.Why) (rows some[*party], reasons []string) {
-	waits := keep(p.table.Waits, func(w *fsm.Wait) bool { return slices.Contains(w.Request.Locks, name) })
-	notes := make(map[fsm.Ticket]string)
+	waits := keep(p.table.Waits, func(w *schema.Wait) bool { return slices.Contains(w.Request.Locks, name) })
+	notes := make(map[schema.Ticket]string)
 	for _, w := range why.Waiters {
 		switch barred := slices.IndexFunc(why.Barred, func(b api.Barred) bool { return b.Place == w.Place }); {
 		case w.Away:
 		case barred >= 0:
-			notes[fsm.Ticket(w.Ticket)] = "passed over: it " + explain.Lack(why.Barred[barred])
+			notes[schema.Ticket(w.Ticket)] = "passed over: it " + explain.Lack(why.Barred[barred])
 		default:
-			notes[fsm.Ticket(w.Ticket)] = explain.WaitWord(why, w)
+			notes[schema.Ticket(w.Ticket)] = explain.WaitWord(why, w)
 		}
 	}
-	rows = describe(waits, most, func(w *fsm.Wait) *party {
+	rows = describe(waits, most, func(w *schema.Wait) *party {
 		r := p.waiter(w)
 		r.Note = cmp.Or(notes[w.Ticket], r.Note)
 		return r
@@ -225,14 +225,14 @@ func (c *Console) explainQueue(p *page, name string, most int, why api.Why) (row
 }
 
 // onlyAbout removes the users and owners that have none of these waiters, because lock rules hide theirs.
-func onlyAbout(waits []*fsm.Wait, why api.Why) api.Why {
+func onlyAbout(waits []*schema.Wait, why api.Why) api.Why {
 	hasOwner := func(owner string) bool {
 		owner = transport.FromUTF8(owner)
-		return slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return w.Request.Owner == owner })
+		return slices.ContainsFunc(waits, func(w *schema.Wait) bool { return w.Request.Owner == owner })
 	}
 	why.AtCap = keep(why.AtCap, func(user string) bool {
 		user = transport.FromUTF8(user)
-		return slices.ContainsFunc(waits, func(w *fsm.Wait) bool { return w.Request.UserName() == user })
+		return slices.ContainsFunc(waits, func(w *schema.Wait) bool { return w.Request.UserName() == user })
 	})
 	why.Rooms = keep(why.Rooms, func(r api.Room) bool { return hasOwner(r.Owner) })
 	why.Kept = keep(why.Kept, func(k api.Kept) bool { return hasOwner(k.Owner) })

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // option is a link to the same page with another value of one parameter.
@@ -45,7 +45,7 @@ func zoneOf(r *http.Request) *time.Location {
 }
 
 // sorted puts holds and waiters in the order that the viewer has chosen, and returns the first rows.
-func (p *page) sorted(holds []*fsm.Hold, waits []*fsm.Wait) (holders, waiters some[*party]) {
+func (p *page) sorted(holds []*schema.Hold, waits []*schema.Wait) (holders, waiters some[*party]) {
 	var by string
 	if p.Kind == "lock" {
 		by, p.Sorts = p.choose("sort", "oldest", "oldest", "newest", "user", "host")
@@ -68,22 +68,22 @@ func (p *page) sorted(holds []*fsm.Hold, waits []*fsm.Wait) (holders, waiters so
 		}
 		return cmp.Compare(a.lock, b.lock)
 	}
-	holders = describe(top(holds, maxRows, func(a, b *fsm.Hold) int { return compare(holdKey(a), holdKey(b)) }), maxRows, p.holder)
-	waiters = describe(top(waits, maxRows, func(a, b *fsm.Wait) int { return compare(waitKey(a), waitKey(b)) }), maxRows, p.waiter)
+	holders = describe(top(holds, maxRows, func(a, b *schema.Hold) int { return compare(holdKey(a), holdKey(b)) }), maxRows, p.holder)
+	waiters = describe(top(waits, maxRows, func(a, b *schema.Wait) int { return compare(waitKey(a), waitKey(b)) }), maxRows, p.waiter)
 	holders.More, waiters.More = len(holds)-len(holders.Rows), len(waits)-len(waiters.Rows)
 	return holders, waiters
 }
 
 type sortKey struct {
 	lock, user, host string
-	since            fsm.Millis
+	since            schema.Millis
 }
 
-func holdKey(h *fsm.Hold) sortKey {
+func holdKey(h *schema.Hold) sortKey {
 	return sortKey{h.Locks[0], h.UserName(), h.Process.Host, h.Granted}
 }
 
-func waitKey(w *fsm.Wait) sortKey {
+func waitKey(w *schema.Wait) sortKey {
 	return sortKey{w.Request.Locks[0], w.Request.UserName(), w.Request.Process.Host, w.Since}
 }
 

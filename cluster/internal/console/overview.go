@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -80,9 +80,9 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 			r.Longest, holders = span(p.table.Age(q.since)), append(holders, r.Holders.Rows...)
 			return r
 		}),
-		Orders: describe(p.state.orders, fsm.MaxOpenOrders, p.order).Rows,
+		Orders: describe(p.state.orders, schema.MaxOpenOrders, p.order).Rows,
 		Nodes:  first(nodesOf(p.state), topNodes),
-		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *fsm.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
+		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *schema.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
 	}
 	b.Failures = c.openFailures(ctx, p)
 	b.Holds.More = len(p.table.Holds) - len(b.Holds.Rows)

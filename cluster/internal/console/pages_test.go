@@ -14,7 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
@@ -117,7 +117,7 @@ func TestLongestWaitIgnoresPriorities(t *testing.T) {
 	s.Advance(time.Minute)
 	s.Take("carol", "h", 3, "a")
 	for _, lock := range []string{"a", "z"} {
-		s.Apply(fsm.Acquire{Owner: "urgent", Locks: []string{lock}, Block: true, Extras: fsm.Extras{Priority: 9}})
+		s.Apply(schema.Acquire{Owner: "urgent", Locks: []string{lock}, Block: true, Extras: schema.Extras{Priority: 9}})
 	}
 	s.Advance(5 * time.Second)
 	s.check("/", "", ">z<", "1 min 5 s", ">a<", ">5 s<", "Nodes")
@@ -154,9 +154,9 @@ func TestLockRulesHoldInEveryView(t *testing.T) {
 	s.Take("secret-waiter", "secret-host", 2, "hr/secret")
 	s.Take("bob", "h", 3, "open")
 	s.Take("secret-past", "secret-host", 4, "hr/secret-past", "past")
-	s.Apply(fsm.Break{Locks: []string{"past"}, By: "secret-breaker"})
-	s.Apply(fsm.Pause{Scope: fsm.ScopeLock, Name: "hr/secret", By: "x"})
-	s.Apply(fsm.Pause{Scope: fsm.ScopePrefix, Name: "hr/secret-", By: "x"})
+	s.Apply(schema.Break{Locks: []string{"past"}, By: "secret-breaker"})
+	s.Apply(schema.Pause{Scope: schema.ScopeLock, Name: "hr/secret", By: "x"})
+	s.Apply(schema.Pause{Scope: schema.ScopePrefix, Name: "hr/secret-", By: "x"})
 	reader := s.Token(keys.Reader)
 	s.await("/console/lock?name=past", reader, "broken by secret-breaker")
 	for _, path := range []string{
@@ -177,7 +177,7 @@ func TestOrdersPausesAndNodesAreListed(t *testing.T) {
 		f.Status.Servers = append(f.Status.Servers, api.ServerStatus{Name: "dead", ID: "2"})
 		f.Members = []api.Member{{Name: "fine", ID: "3", Kind: "agent"}, {Name: "odd", ID: "4", Kind: "agent", Note: "is being removed"}}
 	})
-	s.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "farm9", By: "ops", Reason: "new disk"})
+	s.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "farm9", By: "ops", Reason: "new disk"})
 	s.check("/", "", "fsfreeze 7", "root@db1", "/srv", "42 s", "host farm9", "ops", "new disk", "dead", "silent", "odd", "is being removed", "lock1", "fine")
 }
 
@@ -222,7 +222,7 @@ func TestSearchFindsLocksOwnersHostsAndPids(t *testing.T) {
 		s.check("/console/search?q="+q, "", ">Nightly<", "!bob")
 	}
 	s.check("/console/lock?name="+url.QueryEscape("caf\xe9+&x"), "", `caf\xe9&#43;&amp;x`, "bob")
-	for _, path := range []string{"/console/lock", "/console/lock?name=%zz", "/console/search?q=" + strings.Repeat("x", fsm.MaxName+1)} {
+	for _, path := range []string{"/console/lock", "/console/lock?name=%zz", "/console/search?q=" + strings.Repeat("x", schema.MaxName+1)} {
 		if code, _ := s.get(path, ""); code != 400 {
 			t.Errorf("%.40s: got %d, want 400", path, code)
 		}
@@ -249,27 +249,27 @@ func TestGraphShowsADeadlockOfNestedJobs(t *testing.T) {
 	for i := range 200 {
 		s.Take(fmt.Sprint("u", i), "h", 1, fmt.Sprint("l", i/2))
 	}
-	s.Apply(fsm.Acquire{Owner: "inner", Locks: []string{"b"}, Block: true, Extras: fsm.Extras{Inside: []fsm.Outer{{Fence: 1}}}})
+	s.Apply(schema.Acquire{Owner: "inner", Locks: []string{"b"}, Block: true, Extras: schema.Extras{Inside: []schema.Outer{{Fence: 1}}}})
 	s.check("/console/graph", "", "!deadlock", "!arrow cycle")
-	s.Apply(fsm.Acquire{Owner: "urgent", Locks: []string{"a", "b"}, Choice: fsm.All, Block: true, Extras: fsm.Extras{Priority: 5}})
-	s.Apply(fsm.FindDeadlocks{})
+	s.Apply(schema.Acquire{Owner: "urgent", Locks: []string{"a", "b"}, Choice: schema.All, Block: true, Extras: schema.Extras{Priority: 5}})
+	s.Apply(schema.FindDeadlocks{})
 	s.check("/console/graph", "", "A deadlock", "&lt;alice&gt;&#34; holds", "arrow cycle", ">urgent<", ">inner<")
 }
 
 func TestEndingHoldShowsItsCauseAndItsProcesses(t *testing.T) {
 	s := serve(t)
-	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"a"}, Extras: fsm.Extras{Notice: fsm.MaxNotice}})
-	s.Apply(fsm.KeptBy{Fence: 1, Text: "<cc1> (4711)"})
-	s.Apply(fsm.Break{Locks: []string{"a"}, By: "ops"})
+	s.Apply(schema.Acquire{Owner: "alice", Locks: []string{"a"}, Extras: schema.Extras{Notice: schema.MaxNotice}})
+	s.Apply(schema.KeptBy{Fence: 1, Text: "<cc1> (4711)"})
+	s.Apply(schema.Break{Locks: []string{"a"}, By: "ops"})
 	s.await("/console/lock?name=a", "", "ending (broken by ops)")
 	s.check("/console/lock?name=a", "", "kept by &lt;cc1&gt; (4711)")
 }
 
 func TestButtonSaysNowIfOnlyThatEndsTheHold(t *testing.T) {
 	s := serve(t)
-	p := fsm.Process{Host: "farm1", PID: 7}
-	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"told"}, Process: p, Autounlock: true, Extras: fsm.Extras{Notice: 1000}})
-	s.Apply(fsm.Acquire{Owner: "alice", Locks: []string{"untold"}, Process: p, Autounlock: true})
+	p := schema.Process{Host: "farm1", PID: 7}
+	s.Apply(schema.Acquire{Owner: "alice", Locks: []string{"told"}, Process: p, Autounlock: true, Extras: schema.Extras{Notice: 1000}})
+	s.Apply(schema.Acquire{Owner: "alice", Locks: []string{"untold"}, Process: p, Autounlock: true})
 	s.await("/console/lock?name=untold", s.Token(keys.Admin), "Break now")
 	s.check("/console/lock?name=untold", s.Token(keys.Admin), "now=1", "may go on running")
 	s.check("/console/lock?name=told", s.Token(keys.Admin), "/v1/break", "!now=1")

@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -40,7 +40,7 @@ type poolCard struct {
 	Queue         some[*party]
 	Reasons       []string
 	Usage         sum
-	stops         fsm.Pauses
+	stops         schema.Pauses
 }
 
 // A tile shows one slot, or several slots in the same state.
@@ -80,7 +80,7 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 		card.Users = first(view.PoolUsers(p.table, name), waiters)
 		b.Pools = append(b.Pools, card)
 	}
-	b.Reservations = describe(keep(p.table.Holds, func(h *fsm.Hold) bool {
+	b.Reservations = describe(keep(p.table.Holds, func(h *schema.Hold) bool {
 		return h.IsReservation() && slices.ContainsFunc(h.Locks, func(name string) bool { return chosen(name) && pools[name] == api.Pool{} })
 	}), maxRows, p.holder)
 	return b
@@ -136,14 +136,14 @@ func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 type slotRun struct {
 	from, size uint32
 	unnumbered bool
-	hold       *fsm.Hold
+	hold       *schema.Hold
 	closed     bool
-	stop       *fsm.Paused // a stopped slot has a run of its own
+	stop       *schema.Paused // a stopped slot has a run of its own
 }
 
 // divide returns a run for each slot of the pool. If that would give more than most runs, it joins
 // neighbours. holds may include those of other locks.
-func (card *poolCard) divide(holds []*fsm.Hold, most int) (runs []slotRun) {
+func (card *poolCard) divide(holds []*schema.Hold, most int) (runs []slotRun) {
 	var held, unnumbered []slotRun
 	for _, h := range holds {
 		i := slices.Index(h.Locks, card.Name)
@@ -191,7 +191,7 @@ func (card *poolCard) divide(holds []*fsm.Hold, most int) (runs []slotRun) {
 }
 
 // withStops marks the held slots that are stopped, adds the other stopped ones, and sorts them all.
-func withStops(held []slotRun, stops fsm.Pauses) []slotRun {
+func withStops(held []slotRun, stops schema.Pauses) []slotRun {
 	byNumber := func(a, b slotRun) int { return cmp.Compare(a.from, b.from) }
 	slices.SortStableFunc(held, byNumber)
 	var idle []slotRun
@@ -217,7 +217,7 @@ func (c *Console) tile(p *page, card *poolCard, s slotRun) tile {
 		t.Usage = card.Usage.ofSlot(s.from)
 	}
 	if s.stop != nil {
-		t.Stop = new(p.pause(view.SlotStop(fsm.Table{Now: p.table.Now, Clock: p.table.Clock}, *s.stop, []uint32{s.from})))
+		t.Stop = new(p.pause(view.SlotStop(schema.Table{Now: p.table.Now, Clock: p.table.Clock}, *s.stop, []uint32{s.from})))
 	}
 	switch {
 	case s.stop != nil && s.hold == nil:

@@ -10,25 +10,25 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 const pools = "/console/pools"
 
-func take(owner string, n uint32, locks ...string) fsm.Acquire {
-	return fsm.Acquire{Owner: owner, Locks: locks, Choice: fsm.All, Block: true, Extras: fsm.Extras{Terms: &fsm.Terms{Take: n}}}
+func take(owner string, n uint32, locks ...string) schema.Acquire {
+	return schema.Acquire{Owner: owner, Locks: locks, Choice: schema.All, Block: true, Extras: schema.Extras{Terms: &schema.Terms{Take: n}}}
 }
 
 func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	s := serve(t)
 	s.check(pools, "", "No pool")
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 3})
-	s.Apply(fsm.SetSlots{Lock: "idle", Count: fsm.MaxSlots})
-	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"jobs"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 3})
+	s.Apply(schema.SetSlots{Lock: "idle", Count: schema.MaxSlots})
+	s.run(schema.Acquire{Owner: "ci", Locks: []string{"jobs"}, Mode: schema.Slots, Slots: 2}, 0, 0)
 	first := s.Apply(take("alice", 1, "gpu"))
 	pass := s.Reserve("bob", "gpu", 1, "<demo>", 2*time.Hour)
-	s.Apply(fsm.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: fsm.Extras{Terms: &fsm.Terms{Pass: pass}}})
+	s.Apply(schema.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: schema.Extras{Terms: &schema.Terms{Pass: pass}}})
 	s.Apply(take("carol", 3, "gpu"))
 	s.Take("eve", "farm1", 1, "gpu")
 	s.await(pools, "", "2 of 2 free") // only the history knows this pool, and a slow read of it is cached
@@ -40,8 +40,8 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	s.check("/console/lock?name=gpu", "", "bob", "reserved", "in 2 h 0 min", "guest", "uses the reservation of bob", "!exclusive")
 	s.check("/metrics", "", `pool_slots{lock="gpu"} 3`, `pool_slots_used{lock="gpu"} 2`, `pool_slots_used{lock="idle"} 0`, `pool_waiters{lock="gpu"} 2`)
 
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 1})
-	s.Apply(fsm.Release{Fence: first.Fence})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 1})
+	s.Apply(schema.Release{Fence: first.Fence})
 	s.check(pools+"?pool=gpu", "", "0 of 1 free", "slot 0", "no room", "slot 1", "bob", "!>free<", "!idle")
 	s.Take("dan", "farm1", 1, "idle")
 	s.check(pools+"?pool=idle", "", "16777216 slots", "dan", "!>free<")
@@ -50,32 +50,32 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 func TestPageOfALockNamesTheCapAndTheStoppedSlots(t *testing.T) {
 	const page = "/console/lock?name=gpu"
 	s := serve(t)
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
 	s.Apply(take("ann", 2, "gpu"))
 	s.check(page, "", "at most 2 per user", "!waits at the cap", "!stopped")
 	second := take("ann2", 1, "gpu")
 	second.User = "ann"
 	s.Apply(second)
 	s.check(page, "", "ann waits at the cap of 2", ">at the cap<", "!passed over")
-	s.Apply(fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "gpu", Slots: []uint32{0, 2, 3}}, By: "root"})
+	s.Apply(schema.PauseSlots{PoolSlots: schema.PoolSlots{Lock: "gpu", Slots: []uint32{0, 2, 3}}, By: "root"})
 	s.Apply(take("bob", 2, "gpu"))
 	s.check(page, "", "slots 0,2-3 stopped", "ann2", ">at the cap<", "bob", "passed over: it needs 2 slots, which is more than are left")
 }
 
 func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
 	s := serve(t)
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 2, Fair: true})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 2, Fair: true})
 	for _, owner := range []string{"h_1_<ann>", "h_2_<ann>", "h_3_bob"} {
 		s.Apply(take(owner, 2, "gpu"))
 	}
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 2, Fair: true, MaxHold: 60_000})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 2, Fair: true, MaxHold: 60_000})
 	s.check(pools, "", "fair shares", "max hold 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "later jobs can pass it", "<li>", "bob", `<li class="unplaced">`, ">deferred<", "!<ann>")
 }
 
 func TestPagesNameTheJobForWhichACapKeepsRoom(t *testing.T) {
 	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:reader"}})
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
-	s.Apply(fsm.SetSlots{Lock: "hr/x", Count: 4})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
+	s.Apply(schema.SetSlots{Lock: "hr/x", Count: 4})
 	for i, n := range []uint32{1, 2, 1} {
 		s.Apply(take(fmt.Sprintf("h_%d_<ann>", i), n, "gpu"))
 		s.Apply(take(fmt.Sprintf("h_%d_secret", i), n, "gpu", "hr/x"))
@@ -88,8 +88,8 @@ func TestPagesNameTheJobForWhichACapKeepsRoom(t *testing.T) {
 
 func TestLockRulesHidePoolsAndTheirUsers(t *testing.T) {
 	s := serve(t, access.Rule{Prefix: "hr/", List: []string{"role:reader"}})
-	s.Apply(fsm.SetSlots{Lock: "hr/secret", Count: 1})
-	s.Apply(fsm.SetSlots{Lock: "open", Count: 1})
+	s.Apply(schema.SetSlots{Lock: "hr/secret", Count: 1})
+	s.Apply(schema.SetSlots{Lock: "open", Count: 1})
 	s.Apply(take("secret", 1, "open", "hr/secret"))
 	for _, path := range []string{pools, pools + "?pool=open", "/v1/usages", "/metrics"} {
 		s.check(path, s.Token(keys.Reader), "secret")
@@ -105,7 +105,7 @@ func TestUsageByPrefixAgreesWithUsageOfEachLock(t *testing.T) {
 	s.Backdate(time.Hour)
 	s.SkipEntries()
 	for _, name := range []string{"a0", "a1", "a2", "a3", "b"} {
-		s.Apply(fsm.SetSlots{Lock: name, Count: 4})
+		s.Apply(schema.SetSlots{Lock: name, Count: 4})
 	}
 	for i := range 30 {
 		s.run(take(fmt.Sprint("user", i%4), uint32(1+i%3), "b", fmt.Sprint("a", i/10)), time.Minute, uint8(i%2))
@@ -138,16 +138,16 @@ func TestUsageByPrefixAgreesWithUsageOfEachLock(t *testing.T) {
 func TestTimelineOfANewClusterIsNeitherGreyNorRed(t *testing.T) {
 	s := serve(t)
 	for i := range 10 {
-		s.run(fsm.Acquire{Owner: "ci", Locks: []string{"a"}}, 0, uint8(i/9))
+		s.run(schema.Acquire{Owner: "ci", Locks: []string{"a"}}, 0, uint8(i/9))
 	}
 	s.check("/console/lock?name=a", "", `<rect class="ended"`, `<rect class="failed"`, `height="0.20"`, "1 of 10", `!class="unknown"`)
 }
 
 func TestIdlePoolIsListedBehindManyOtherNames(t *testing.T) {
 	s := serve(t)
-	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"licence"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
+	s.run(schema.Acquire{Owner: "ci", Locks: []string{"licence"}, Mode: schema.Slots, Slots: 2}, 0, 0)
 	for i := range 10_100 {
-		s.run(fsm.Acquire{Owner: "ci", Locks: []string{fmt.Sprint("build/", i)}}, 0, 0)
+		s.run(schema.Acquire{Owner: "ci", Locks: []string{fmt.Sprint("build/", i)}}, 0, 0)
 	}
 	s.await(pools, "", "2 of 2 free")
 }
@@ -155,7 +155,7 @@ func TestIdlePoolIsListedBehindManyOtherNames(t *testing.T) {
 func TestTimeBeforeTheHistoryIsNoGap(t *testing.T) {
 	s := serve(t)
 	s.SkipEntries()
-	s.run(fsm.Acquire{Owner: "ci", Locks: []string{"a"}, Mode: fsm.Slots, Slots: 2}, 0, 0)
+	s.run(schema.Acquire{Owner: "ci", Locks: []string{"a"}, Mode: schema.Slots, Slots: 2}, 0, 0)
 	s.await(pools, "", "Usage in the last")
 	s.check(pools, "", "!gaps")
 }
@@ -163,15 +163,15 @@ func TestTimeBeforeTheHistoryIsNoGap(t *testing.T) {
 func TestPoolShowsItsFailingAndStoppedSlots(t *testing.T) {
 	s := serve(t)
 	for i := range 25 {
-		s.Apply(fsm.SetSlots{Lock: fmt.Sprint("a", i), Count: 1})
+		s.Apply(schema.SetSlots{Lock: fmt.Sprint("a", i), Count: 1})
 	}
-	s.Apply(fsm.SetSlots{Lock: "gpu", Count: 4})
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 4})
 	s.run(take("ci", 1, "gpu"), 0, 0)
 	s.Apply(take("alice", 1, "gpu"))
 	for range 3 {
 		s.run(take("ci", 1, "gpu"), 0, 1)
 	}
-	s.Apply(fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "gpu", Slots: []uint32{0, 1}}, By: "root", Reason: "<fan>"})
+	s.Apply(schema.PauseSlots{PoolSlots: schema.PoolSlots{Lock: "gpu", Slots: []uint32{0, 1}}, By: "root", Reason: "<fan>"})
 	s.await(pools, "", "3 runs, 3 failed")
 	s.check(pools, "", "gpu", "2 of 4 free", "slots 0-1 stopped", "slot 0", "alice", "stopped by root", "1 run, 0 failed",
 		"slot 1", ">stopped<", "&lt;fan&gt;", "3 runs, 3 failed", "slot 2", ">free<", "Most failures", "3 of 3", "a0", "!grants held back", "!no room")

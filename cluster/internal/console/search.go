@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/internal/history"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -41,7 +41,7 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	pid, _ := strconv.ParseInt(text, 10, 32) // 0 unless the text is a number
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
 	listed := make(map[string]bool)
-	matches := func(locks []string, owner, job string, proc fsm.Process) (found bool) {
+	matches := func(locks []string, owner, job string, proc schema.Process) (found bool) {
 		if !slices.ContainsFunc(locks, has) && !has(owner) && !has(job) && !has(proc.Host) && (pid == 0 || int64(proc.PID) != pid) {
 			return false
 		}
@@ -54,8 +54,8 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	}
 	b := searchPage{Path: p.path(prefix)}
 	b.Holders, b.Waiters = p.sorted(
-		keep(p.table.Holds, func(h *fsm.Hold) bool { return matches(h.Locks, h.Owner, h.Call.Name, h.Process) }),
-		keep(p.table.Waits, func(w *fsm.Wait) bool {
+		keep(p.table.Holds, func(h *schema.Hold) bool { return matches(h.Locks, h.Owner, h.Call.Name, h.Process) }),
+		keep(p.table.Waits, func(w *schema.Wait) bool {
 			return matches(w.Request.Locks, w.Request.Owner, w.Request.Call.Name, w.Request.Process)
 		}))
 

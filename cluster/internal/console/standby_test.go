@@ -3,13 +3,13 @@ package console_test
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestHealthyStandbysAreMarkedAndAreNoLongWaits(t *testing.T) {
 	s := serve(t)
-	replica := func(owner, job string) fsm.Acquire {
-		return fsm.Acquire{Owner: owner, Locks: []string{"web"}, Call: fsm.Call{Name: job, Digest: 1}, Lease: 600_000, Block: true, Standby: true}
+	replica := func(owner, job string) schema.Acquire {
+		return schema.Acquire{Owner: owner, Locks: []string{"web"}, Call: schema.Call{Name: job, Digest: 1}, Lease: 600_000, Block: true, Standby: true}
 	}
 	s.Apply(replica("ann", "web"))
 	s.Apply(replica("bob", "web"))

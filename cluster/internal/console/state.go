@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -29,7 +29,7 @@ type state struct {
 	status   api.Status
 	members  []api.Member
 	orders   []api.OrderInfo
-	table    fsm.Table
+	table    schema.Table
 	hasTable bool
 	notes    []string
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -180,7 +180,7 @@ func (t *timeline) drawLanes(p *page, holds []*history.Record, count int) {
 		if len(r.SlotsOf(p.Query)) > 0 {
 			continue
 		}
-		switch i := slices.IndexFunc(others, func(l []*history.Record) bool { return r.Mode == fsm.Exclusive || l[len(l)-1].Ended <= r.Began }); {
+		switch i := slices.IndexFunc(others, func(l []*history.Record) bool { return r.Mode == schema.Exclusive || l[len(l)-1].Ended <= r.Began }); {
 		case i >= 0:
 			others[i] = append(others[i], r)
 		case len(others) < maxLanes:

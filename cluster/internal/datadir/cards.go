@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // cardsOf returns a hash of the built-in addresses of the network cards, or "" if there are none.
@@ -42,4 +42,6 @@ func hashOf(s string) string {
 }
 
 // Computer describes the machine to other nodes. It hides the machine id, which is confidential.
-func (m Machine) Computer() fsm.Computer { return fsm.Computer{System: hashOf(m.Name), Cards: m.Cards} }
+func (m Machine) Computer() schema.Computer {
+	return schema.Computer{System: hashOf(m.Name), Cards: m.Cards}
+}

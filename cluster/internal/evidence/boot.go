@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -28,19 +29,19 @@ type boot struct {
 // contact is what this leader has heard of a boot since the boot was listed.
 type contact struct {
 	connected bool
-	since     time.Time    // when a round first saw the boot, or last saw it connected
-	node      time.Time    // the last message of its node
-	elsewhere time.Time    // the same, as other servers have told it
-	waiter    time.Time    // the last sign of life from a waiter
-	holder    time.Time    // the last sign of life from a holder
-	tie       time.Time    // the last answer of its kernel on an open tie
-	pidstatd  time.Time    // the last answer of its pidstatd
-	newest    fsm.Fence    // the highest fence in the samples so far
-	polled    []fsm.Origin // those of its origins for which the leader asks a pidstatd
+	since     time.Time       // when a round first saw the boot, or last saw it connected
+	node      time.Time       // the last message of its node
+	elsewhere time.Time       // the same, as other servers have told it
+	waiter    time.Time       // the last sign of life from a waiter
+	holder    time.Time       // the last sign of life from a holder
+	tie       time.Time       // the last answer of its kernel on an open tie
+	pidstatd  time.Time       // the last answer of its pidstatd
+	newest    schema.Fence    // the highest fence in the samples so far
+	polled    []schema.Origin // those of its origins for which the leader asks a pidstatd
 
 	tried   time.Time // the end of the last attempt to switch it off
 	crowded time.Time // when it was last one of too many hosts that are missing together
-	note    string    // for fsm.Host.Note
+	note    string    // for schema.Host.Note
 }
 
 // heard returns the last sign of life from any source. Forget and the power switch both rely on it.
@@ -58,14 +59,14 @@ type Roster []hosts.Node
 
 func (nodes Roster) apply(s *step) {
 	s.nodes = slices.DeleteFunc(nodes, func(n hosts.Node) bool { return n.Place.Boot == "" || n.Record().Validate() != nil })
-	var tallies []fsm.Tally
+	var tallies []schema.Tally
 	s.View(func(m *fsm.Machine) { tallies = s.awakeTallies(m) })
 	s.lastRoster = s.now
 	records, connected := s.describeNodes()
 	before := s.listed
 	s.listed = nil
 	stays := make(map[*boot]bool, len(before))
-	for _, g := range hosts.GroupsBy(records, tallies, func(r *fsm.Host) bool { return connected[r.Origin] }) {
+	for _, g := range hosts.GroupsBy(records, tallies, func(r *schema.Host) bool { return connected[r.Origin] }) {
 		stays[s.list(g, connected[g.Record.Origin])] = true
 	}
 	for _, b := range before {
@@ -81,8 +82,8 @@ func (nodes Roster) apply(s *step) {
 }
 
 // describeNodes returns the records with what the nodes say of themselves, and the origins of the connected ones.
-func (s *step) describeNodes() (fsm.Hosts, map[fsm.Origin]bool) {
-	records, connected := make(map[fsm.Origin]*fsm.Host, len(s.records)), make(map[fsm.Origin]bool, len(s.nodes))
+func (s *step) describeNodes() (schema.Hosts, map[schema.Origin]bool) {
+	records, connected := make(map[schema.Origin]*schema.Host, len(s.records)), make(map[schema.Origin]bool, len(s.nodes))
 	for _, r := range s.records {
 		records[r.Origin] = r
 	}
@@ -133,7 +134,7 @@ type Poll struct {
 
 // Listened says that the round's inquiry is over, with or without answers. It has the polls of the
 // inquiry's origins. The step judges all boots, and sets FellSilent and Tied.
-type Listened map[fsm.Origin]Poll
+type Listened map[schema.Origin]Poll
 
 func (polls Listened) apply(s *step) {
 	s.computers().markClones()
@@ -158,7 +159,7 @@ func (polls Listened) apply(s *step) {
 
 // stateOf judges a boot. Silent is the only state that can lead to a power-off, so it needs two things:
 // nothing on the host answers, and something there would answer if the host were up.
-func (s *step) stateOf(b *boot, poll Poll) fsm.HostState {
+func (s *step) stateOf(b *boot, poll Poll) schema.HostState {
 	was, pollPatience := b.Record.State, silentAfter+2*poll.Round
 	var (
 		pidstatdAnswers = s.since(poll.Heard) < pollPatience
@@ -167,37 +168,37 @@ func (s *step) stateOf(b *boot, poll Poll) fsm.HostState {
 		justMissed = s.since(b.since) < silentAfter
 		justPolled = !b.Record.Node && s.since(poll.Since) < pollPatience
 
-		hadPidstatd = !poll.Since.IsZero() && (was == fsm.HostPolled || !poll.Heard.IsZero())
+		hadPidstatd = !poll.Since.IsZero() && (was == schema.HostPolled || !poll.Heard.IsZero())
 		wouldAnswer = b.Record.Node || b.Total().Attended > 0 || hadPidstatd
 	)
 	switch {
 	case b.connected:
-		return fsm.HostConnected
+		return schema.HostConnected
 	case pidstatdAnswers:
-		return fsm.HostPolled
-	case programSpeaks && was == fsm.HostSilent:
-		return fsm.HostUnwatched
+		return schema.HostPolled
+	case programSpeaks && was == schema.HostSilent:
+		return schema.HostUnwatched
 	case justMissed, justPolled:
 		return was // too early to say
 	case programSpeaks:
-		return fsm.HostUnwatched
-	case wouldAnswer, was == fsm.HostSilent:
-		return fsm.HostSilent
+		return schema.HostUnwatched
+	case wouldAnswer, was == schema.HostSilent:
+		return schema.HostSilent
 	}
-	return fsm.HostUnwatched // nothing there has ever spoken by itself, so silence says nothing
+	return schema.HostUnwatched // nothing there has ever spoken by itself, so silence says nothing
 }
 
-func (s *step) setState(b *boot, state fsm.HostState) {
+func (s *step) setState(b *boot, state schema.HostState) {
 	r := &b.Record
 	switch {
-	case state != fsm.HostSilent:
+	case state != schema.HostSilent:
 		r.Heard, b.note = 0, ""
-	case r.State != fsm.HostSilent:
+	case r.State != schema.HostSilent:
 		last := b.heard()
 		if last.IsZero() {
 			last = b.since
 		}
-		r.Heard = fsm.Millis(last.UnixMilli())
+		r.Heard = schema.Millis(last.UnixMilli())
 		if b.Total().Holds > 0 {
 			s.out.FellSilent = append(s.out.FellSilent, b.Group)
 		}

@@ -7,14 +7,15 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 func TestOnlyTheNewestDeparturesAreKept(t *testing.T) {
 	s := newScene(t)
-	var records fsm.Hosts
+	var records schema.Hosts
 	for i := range maxDeparted + 1 {
-		records = append(records, new(hosts.DepartureRecord(fsm.Host{Origin: fsm.Origin{Host: "n", Boot: fmt.Sprint(i)}, Node: true}, false, time.UnixMilli(int64(i)))))
+		records = append(records, new(hosts.DepartureRecord(schema.Host{Origin: schema.Origin{Host: "n", Boot: fmt.Sprint(i)}, Node: true}, false, time.UnixMilli(int64(i)))))
 	}
 	s.leader.restore(records, s.now)
 	s.leader.Step(s.now, RoundEnds{})
@@ -37,16 +38,16 @@ func sceneWithOverdueHolds(t testing.TB, n int) *scene {
 	s := newScene(t)
 	for i := range n {
 		name := fmt.Sprint("vm", i)
-		a := fsm.Acquire{Owner: "ann", Locks: []string{name}, Autounlock: true, Process: fsm.Process{Host: name, Boot: name + "-1", PID: 7}}
+		a := schema.Acquire{Owner: "ann", Locks: []string{name}, Autounlock: true, Process: schema.Process{Host: name, Boot: name + "-1", PID: 7}}
 		a.Failover = 10_000
-		s.table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: a}}})
+		s.table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: a}}})
 	}
 	for range 5 {
-		s.table.Apply(fsm.Entry{Now: fsm.Millis(s.now.Sub(s.start).Milliseconds())})
+		s.table.Apply(schema.Entry{Now: schema.Millis(s.now.Sub(s.start).Milliseconds())})
 		s.leader.Step(s.now, Roster{})
 		s.leader.Step(s.now, Listened{})
 		for _, c := range s.leader.Step(s.now, RoundEnds{}).Commands {
-			s.table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}})
+			s.table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}})
 		}
 		s.now = s.now.Add(sleepAfter / 2)
 	}
@@ -75,8 +76,8 @@ func TestManyTiedHoldsTakeTurns(t *testing.T) {
 	s := newScene(t)
 	const holds = 2*steadyPerRound + 1
 	for i := range holds {
-		a := fsm.Acquire{Owner: "ann", Locks: []string{fmt.Sprint(i)}, Autounlock: true, Lease: 1e6, Process: fsm.Process{Host: "desk", PID: 7}}
-		s.table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: a}}})
+		a := schema.Acquire{Owner: "ann", Locks: []string{fmt.Sprint(i)}, Autounlock: true, Lease: 1e6, Process: schema.Process{Host: "desk", PID: 7}}
+		s.table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: a}}})
 	}
 	s.tie = TieReport{Sight: tie.Sight{Open: tie.Whole}}
 	s.play("wait 1s")
@@ -91,16 +92,16 @@ func TestManyUnwatchedHoldsTakeTurnsAndStayCounted(t *testing.T) {
 	const holds = 3 * unwatchedPerRound
 	table := fsm.New()
 	take := func(name string) {
-		a := fsm.Acquire{Owner: "ann", Locks: []string{name}, Autounlock: true, Process: fsm.Process{Host: "desk", PID: 7}}
-		table.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: a}}})
+		a := schema.Acquire{Owner: "ann", Locks: []string{name}, Autounlock: true, Process: schema.Process{Host: "desk", PID: 7}}
+		table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: a}}})
 	}
 	for i := range holds {
 		take(fmt.Sprint(i))
 	}
 	var memory ties
-	round := func() []*fsm.Hold {
+	round := func() []*schema.Hold {
 		b := new(boot)
-		b.Tallies, b.Record.State = table.Origins(), fsm.HostUnwatched
+		b.Tallies, b.Record.State = table.Origins(), schema.HostUnwatched
 		all := b.Tallies[0].Bound
 		chosen := memory.choose(table, []*boot{b})
 		if left := b.Tallies[0].Bound; left+len(chosen) != all {
@@ -109,14 +110,14 @@ func TestManyUnwatchedHoldsTakeTurnsAndStayCounted(t *testing.T) {
 		return chosen
 	}
 	round()
-	seen := make(map[fsm.Fence]bool)
+	seen := make(map[schema.Fence]bool)
 	for i := range 4 {
 		take(fmt.Sprint("new", i))
 		chosen := round()
 		for _, h := range chosen {
 			seen[h.Fence] = true
 		}
-		if newest := fsm.Fence(holds + i + 1); len(chosen) > unwatchedPerRound || !seen[newest] {
+		if newest := schema.Fence(holds + i + 1); len(chosen) > unwatchedPerRound || !seen[newest] {
 			t.Errorf("a round asks about %d holds; about the newest one: %v", len(chosen), seen[newest])
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxDeparted is the largest number of departures that the table keeps.
@@ -15,7 +15,7 @@ const maxDeparted = 8192
 // A departure says that a boot's node is disconnected, or that the boot is over. The leader remembers it
 // even without claims, because a client may wait for one of the boot's processes: see package pidwatch.
 type departure struct {
-	record fsm.Host // as the node has described the boot, if it had one
+	record schema.Host // as the node has described the boot, if it had one
 	over   bool
 	at     time.Time // see hosts.Uptime.Since
 }
@@ -25,7 +25,7 @@ func (s *step) stillDown(d *departure) bool {
 }
 
 // restore takes over the records of the previous leader.
-func (l *Leader) restore(records fsm.Hosts, now time.Time) {
+func (l *Leader) restore(records schema.Hosts, now time.Time) {
 	for _, r := range records {
 		u, departed := hosts.UptimeIn(r)
 		if !departed {
@@ -33,7 +33,7 @@ func (l *Leader) restore(records fsm.Hosts, now time.Time) {
 			continue
 		}
 		d := &departure{record: *r, over: u.Over, at: u.Since}
-		d.record.Origin, d.record.Node, d.record.State = u.Origin, !u.Nodeless, fsm.HostSilent
+		d.record.Origin, d.record.Node, d.record.State = u.Origin, !u.Nodeless, schema.HostSilent
 		l.boots[u.Origin] = &boot{Group: hosts.Group{Record: d.record}, departure: d, contact: contact{since: now}}
 	}
 }
@@ -90,8 +90,8 @@ func (s *step) declareOver(b *boot) {
 }
 
 // withDepartures returns s.records with those of the departures, as far as the table has room.
-func (s *step) withDepartures() fsm.Hosts {
-	room := max(fsm.MaxHosts-len(s.asleep.origins), 0)
+func (s *step) withDepartures() schema.Hosts {
+	room := max(schema.MaxHosts-len(s.asleep.origins), 0)
 	all := slices.Clone(s.records[:min(len(s.records), room)])
 	for _, b := range s.departed() {
 		d := b.departure

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // LongSilent begins a thorough Inquiry about all boots that have been silent for at least this time.
@@ -13,7 +13,7 @@ type LongSilent time.Duration
 
 func (e LongSilent) apply(s *step) {
 	s.wakeAll()
-	s.inquire(slices.DeleteFunc(s.known(), func(b *boot) bool { return !s.silentFor(b, time.Duration(e)) }), fsm.MaxNamed)
+	s.inquire(slices.DeleteFunc(s.known(), func(b *boot) bool { return !s.silentFor(b, time.Duration(e)) }), schema.MaxNamed)
 }
 
 // known returns the listed boots, and then the other ones with a departure.
@@ -24,7 +24,7 @@ func (s *step) known() []*boot {
 // silentFor reports whether no leader has heard of a boot for the given time.
 func (s *step) silentFor(b *boot, d time.Duration) bool {
 	if b.listed {
-		return b.Record.State == fsm.HostSilent && s.since(latest(b.lost(), b.heard())) >= d
+		return b.Record.State == schema.HostSilent && s.since(latest(b.lost(), b.heard())) >= d
 	}
 	return b.departure != nil && s.since(latest(b.departure.at, b.heard())) >= d
 }
@@ -64,7 +64,7 @@ func (b *boot) names() []string {
 }
 
 // endedDrains returns the names of the drains that cover a forgotten host, and no other boot.
-func (c *choice) endedDrains(p fsm.Pauses) (names []string) {
+func (c *choice) endedDrains(p schema.Pauses) (names []string) {
 	ends := make([]bool, len(p))
 	mark := func(hosts []string, to bool) {
 		for _, host := range hosts {

@@ -20,7 +20,7 @@ func (c *LeaderContact) Lost(since time.Time) {
 	}
 }
 
-// Found notes that the node has a leader. It reports whether the node must propose fsm.NodeReturned,
+// Found notes that the node has a leader. It reports whether the node must propose schema.NodeReturned,
 // and call Reported after the answer.
 func (c *LeaderContact) Found(now time.Time) (report bool) {
 	if c.lost.IsZero() || now.Sub(c.lost) < Outage {

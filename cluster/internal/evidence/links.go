@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // emptyGrace caps Config.NodeGrace for a node without waiters. Ending such a node's incarnation loses
@@ -24,14 +25,14 @@ type Link struct {
 // Commands marks nodes as disconnected or connected. The first such marks of a term replace those of the
 // previous leader. Batch ends the incarnations that have stayed away for too long: see also GivenUp and Ended.
 type Links struct {
-	Nodes map[fsm.Incarnation]Link
+	Nodes map[schema.Incarnation]Link
 	Dead  map[string]bool // by name: the servers whose process has certainly ended
 }
 
 // links is the leader's memory between two Links.
 type links struct {
 	began time.Time
-	nodes map[fsm.Incarnation]*tableNode
+	nodes map[schema.Incarnation]*tableNode
 }
 
 // tableNode is an incarnation in the table.
@@ -44,8 +45,8 @@ type tableNode struct {
 }
 
 func (e Links) apply(s *step) {
-	var nodes []fsm.Node
-	waits := make(map[fsm.Incarnation]bool)
+	var nodes []schema.Node
+	waits := make(map[schema.Incarnation]bool)
 	s.View(func(m *fsm.Machine) {
 		nodes = m.Nodes()
 		s.links.follow(m, nodes, s.now)
@@ -55,7 +56,7 @@ func (e Links) apply(s *step) {
 			}
 		}
 	})
-	var away, back []fsm.Incarnation
+	var away, back []schema.Incarnation
 	for _, node := range nodes {
 		link, met := e.Nodes[node.Incarnation]
 		known := s.links.nodes[node.Incarnation]
@@ -70,17 +71,17 @@ func (e Links) apply(s *step) {
 			away = append(away, node.Incarnation)
 		}
 		if !link.Connected && s.since(latest(link.Heard, known.seen)) >= s.graceOf(waits[node.Incarnation]) {
-			s.out.Batch = append(s.out.Batch, fsm.NodeGone{Node: node.Incarnation})
+			s.out.Batch = append(s.out.Batch, schema.NodeGone{Node: node.Incarnation})
 			s.out.GivenUp = append(s.out.GivenUp, node)
 		}
 	}
 	// Reconnected nodes come first. Otherwise their waiters would still be passed over when
 	// NodesAway is applied, and a lock could go to a later waiter.
-	for part := range slices.Chunk(back, fsm.MaxNamed) {
-		s.propose(fsm.NodesBack{Nodes: part})
+	for part := range slices.Chunk(back, schema.MaxNamed) {
+		s.propose(schema.NodesBack{Nodes: part})
 	}
-	for part := range slices.Chunk(away, fsm.MaxNamed) {
-		s.propose(fsm.NodesAway{Nodes: part})
+	for part := range slices.Chunk(away, schema.MaxNamed) {
+		s.propose(schema.NodesAway{Nodes: part})
 	}
 	// This leader has applied every entry that created an incarnation. So one that the table lacks has ended.
 	for inc, link := range e.Nodes {
@@ -99,27 +100,27 @@ func (s *step) graceOf(hasWaiters bool) time.Duration {
 }
 
 // follow brings l.nodes in line with the table's nodes.
-func (l *links) follow(m *fsm.Machine, nodes []fsm.Node, now time.Time) {
+func (l *links) follow(m *fsm.Machine, nodes []schema.Node, now time.Time) {
 	first := l.nodes == nil
-	var needed map[fsm.Incarnation]bool
+	var needed map[schema.Incarnation]bool
 	if first {
-		l.began, l.nodes, needed = now, make(map[fsm.Incarnation]*tableNode), nodesInOrders(m)
+		l.began, l.nodes, needed = now, make(map[schema.Incarnation]*tableNode), nodesInOrders(m)
 	}
-	inTable := make(map[fsm.Incarnation]bool, len(nodes))
+	inTable := make(map[schema.Incarnation]bool, len(nodes))
 	for _, node := range nodes {
 		inTable[node.Incarnation] = true
 		if l.nodes[node.Incarnation] == nil {
 			l.nodes[node.Incarnation] = &tableNode{seen: now, inherited: first, awaited: needed[node.Incarnation]}
 		}
 	}
-	maps.DeleteFunc(l.nodes, func(inc fsm.Incarnation, _ *tableNode) bool { return !inTable[inc] })
+	maps.DeleteFunc(l.nodes, func(inc schema.Incarnation, _ *tableNode) bool { return !inTable[inc] })
 }
 
 // nodesInOrders returns the nodes that open orders need: those with a part, and the requester of an
 // attached order.
-func nodesInOrders(m *fsm.Machine) map[fsm.Incarnation]bool {
+func nodesInOrders(m *fsm.Machine) map[schema.Incarnation]bool {
 	open, _ := m.Orders()
-	need := make(map[fsm.Incarnation]bool)
+	need := make(map[schema.Incarnation]bool)
 	for _, o := range open {
 		if o.IsOver() {
 			continue

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // sampleSize is how many holders of an origin a round looks at. Before a boot is declared over, the
@@ -14,18 +15,18 @@ const sampleSize = 8
 
 // An Inquiry looks for signs of life from boots without a connected node.
 type Inquiry struct {
-	Holds   []*fsm.Hold
-	Origins []fsm.Origin
+	Holds   []*schema.Hold
+	Origins []schema.Origin
 
 	subjects []*boot // all that it was about, also the connected ones
-	samples  map[*boot][]*fsm.Hold
+	samples  map[*boot][]*schema.Hold
 	sought   []*boot   // in the order of Output.Sought
 	asked    time.Time // when the latest question went out; the ages in its answer count from here
 }
 
 // inquire begins an inquiry. For each origin, it takes up to limit attended holds, and as many others.
 func (s *step) inquire(boots []*boot, limit int) {
-	q := &Inquiry{subjects: boots, samples: make(map[*boot][]*fsm.Hold), asked: s.now}
+	q := &Inquiry{subjects: boots, samples: make(map[*boot][]*schema.Hold), asked: s.now}
 	s.View(func(m *fsm.Machine) {
 		for _, b := range boots {
 			if b.connected {
@@ -41,7 +42,7 @@ func (s *step) inquire(boots []*boot, limit int) {
 	s.out.Inquiry = q
 }
 
-func sample(m *fsm.Machine, u fsm.Tally, limit int) (holds []*fsm.Hold) {
+func sample(m *fsm.Machine, u schema.Tally, limit int) (holds []*schema.Hold) {
 	attended, others := min(u.Attended, limit), min(u.Holds-u.Attended, limit)
 	for h := range m.HoldsFrom(u.Origin) {
 		left := &others
@@ -62,7 +63,7 @@ func sample(m *fsm.Machine, u fsm.Tally, limit int) (holds []*fsm.Hold) {
 // a host from the leader alone. So the step sets Sought, for the boots that have not just spoken.
 type HoldersHeard struct {
 	Inquiry *Inquiry
-	Ages    map[fsm.Fence]time.Duration
+	Ages    map[schema.Fence]time.Duration
 }
 
 func (e HoldersHeard) apply(s *step) {
@@ -82,7 +83,7 @@ func (e HoldersHeard) apply(s *step) {
 
 // hearHolders takes a message to a node as a sign of life, and also the request for a new hold. The grant
 // itself is no sign: a waiter's turn also comes after its host has died.
-func (b *boot) hearHolders(holds []*fsm.Hold, ages map[fsm.Fence]time.Duration, asked time.Time) {
+func (b *boot) hearHolders(holds []*schema.Hold, ages map[schema.Fence]time.Duration, asked time.Time) {
 	known := b.newest
 	for _, h := range holds {
 		if age, ok := ages[h.Fence]; ok {
@@ -95,7 +96,7 @@ func (b *boot) hearHolders(holds []*fsm.Hold, ages map[fsm.Fence]time.Duration, 
 	}
 }
 
-func (b *boot) describe(holds []*fsm.Hold) hosts.Sought {
+func (b *boot) describe(holds []*schema.Hold) hosts.Sought {
 	sought := hosts.Sought{Origins: b.Origins()}
 	if !slices.Contains(sought.Origins, b.Record.Origin) {
 		sought.Origins = append(sought.Origins, b.Record.Origin)

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestScripts runs testdata/*.txt on a real table. Each case starts a cluster without nodes. Its input
@@ -50,8 +51,8 @@ type scene struct {
 	out        strings.Builder
 
 	nodes     map[string]hosts.Node // the connected ones, by boot
-	numbers   map[string]fsm.Incarnation
-	links     map[fsm.Incarnation]Link
+	numbers   map[string]schema.Incarnation
+	links     map[schema.Incarnation]Link
 	voices    map[string]hosts.Voice
 	tie       TieReport // for all holds
 	requests  uint64
@@ -62,9 +63,9 @@ type scene struct {
 func newScene(t testing.TB) *scene {
 	s := &scene{
 		t: t, table: fsm.New(), start: time.Unix(1e9, 0), now: time.Unix(1e9, 0),
-		nodes: map[string]hosts.Node{}, numbers: map[string]fsm.Incarnation{}, links: map[fsm.Incarnation]Link{}, voices: map[string]hosts.Voice{},
+		nodes: map[string]hosts.Node{}, numbers: map[string]schema.Incarnation{}, links: map[schema.Incarnation]Link{}, voices: map[string]hosts.Voice{},
 	}
-	s.apply(fsm.Ask{}, fsm.UseFormat{Format: fsm.LatestFormat})
+	s.apply(schema.Ask{}, schema.UseFormat{Format: schema.LatestFormat})
 	s.elect()
 	return s
 }
@@ -73,16 +74,16 @@ func (s *scene) say(format string, args ...any) {
 	fmt.Fprintf(&s.out, "%3.0fs %s\n", s.now.Sub(s.start).Seconds(), fmt.Sprintf(format, args...))
 }
 
-func (s *scene) apply(ask fsm.Ask, c fsm.Command) fsm.Result {
-	out := s.table.Apply(fsm.Entry{Now: fsm.Millis(s.now.Sub(s.start).Milliseconds()), Proposals: []fsm.Proposal{{Ask: ask, Command: c}}})
+func (s *scene) apply(ask schema.Ask, c schema.Command) schema.Result {
+	out := s.table.Apply(schema.Entry{Now: schema.Millis(s.now.Sub(s.start).Milliseconds()), Proposals: []schema.Proposal{{Ask: ask, Command: c}}})
 	err := s.table.Check()
-	if err != nil || out.Results[0].Code == fsm.Refused {
+	if err != nil || out.Results[0].Code == schema.Refused {
 		s.t.Fatalf("%+v: %v %s", c, err, out.Results[0].Reason)
 	}
 	for _, e := range out.Events {
-		if e.Kind == fsm.EventReleased || e.Kind == fsm.EventWithdrawn {
+		if e.Kind == schema.EventReleased || e.Kind == schema.EventWithdrawn {
 			s.say("  %s: %s is %v (%v)", e.Locks[0], e.Owner, e.Kind, e.Cause)
-		} else if e.Kind == fsm.EventGranted && e.Waited {
+		} else if e.Kind == schema.EventGranted && e.Waited {
 			s.say("  %s: %s is granted", e.Locks[0], e.Owner)
 		}
 	}
@@ -94,15 +95,15 @@ func (s *scene) step(e Event) Output {
 	out := s.leader.Step(s.now, e)
 	for _, c := range slices.Concat(out.Commands, out.Batch) {
 		s.say("%s", describe(c))
-		s.apply(fsm.Ask{}, c)
+		s.apply(schema.Ask{}, c)
 	}
 	return out
 }
 
-func describe(c fsm.Command) string {
-	noted, ok := c.(fsm.NoteHosts)
+func describe(c schema.Command) string {
+	noted, ok := c.(schema.NoteHosts)
 	if !ok {
-		return strings.TrimPrefix(fmt.Sprintf("%T %v", c, c), "fsm.")
+		return strings.TrimPrefix(fmt.Sprintf("%T %v", c, c), "schema.")
 	}
 	var list []string
 	for _, o := range noted.Drop {
@@ -125,12 +126,12 @@ func (s *scene) elect() {
 	s.step(Links{Nodes: s.links})
 }
 
-func originOf(host string) fsm.Origin {
+func originOf(host string) schema.Origin {
 	name, boot, ok := strings.Cut(host, "/")
 	if !ok {
 		boot = "1"
 	}
-	return fsm.Origin{Host: name, Boot: name + "-" + boot}
+	return schema.Origin{Host: name, Boot: name + "-" + boot}
 }
 
 func (s *scene) play(script string) {
@@ -145,7 +146,7 @@ func (s *scene) play(script string) {
 		case "take":
 			s.take(words[1], originOf(words[2]), words[3])
 		case "release":
-			s.apply(fsm.Ask{}, fsm.Break{Locks: words[1:2], Now: true})
+			s.apply(schema.Ask{}, schema.Break{Locks: words[1:2], Now: true})
 		case "speaks":
 			s.voices[o.Boot] = hosts.Voice(strings.TrimPrefix(words[2], "none"))
 		case "wait":
@@ -160,7 +161,7 @@ func (s *scene) play(script string) {
 			d := s.duration(words[1])
 			s.forget(LongSilent(d), api.ForgetRequest{SilentFor: d.Milliseconds()})
 		case "drain":
-			s.apply(fsm.Ask{}, fsm.Pause{Scope: fsm.ScopeHost, Name: words[1]})
+			s.apply(schema.Ask{}, schema.Pause{Scope: schema.ScopeHost, Name: words[1]})
 		case "sleepers":
 			s.say("asleep: %d", len(s.leader.asleep.list))
 		case "switch":
@@ -179,35 +180,35 @@ func (s *scene) duration(text string) time.Duration {
 	return d
 }
 
-func (s *scene) connect(o fsm.Origin) {
+func (s *scene) connect(o schema.Origin) {
 	if s.numbers[o.Boot] == 0 {
-		s.numbers[o.Boot] = s.apply(fsm.Ask{}, fsm.NodeJoin{Name: o.Boot, Nonce: [16]byte{byte(len(s.numbers) + 1)}}).Node
+		s.numbers[o.Boot] = s.apply(schema.Ask{}, schema.NodeJoin{Name: o.Boot, Nonce: [16]byte{byte(len(s.numbers) + 1)}}).Node
 	}
 	s.links[s.numbers[o.Boot]] = Link{Connected: true}
 	s.nodes[o.Boot] = hosts.Node{
-		Host: o.Host, Place: liveness.Place{Hosts: []string{o.Host}, Boot: o.Boot}, Computer: fsm.Computer{System: o.Host, Cards: o.Host}, Since: s.now,
+		Host: o.Host, Place: liveness.Place{Hosts: []string{o.Host}, Boot: o.Boot}, Computer: schema.Computer{System: o.Host, Cards: o.Host}, Since: s.now,
 	}
 }
 
-func (s *scene) take(lock string, o fsm.Origin, how string) {
-	a := fsm.Acquire{Owner: o.Boot, Locks: []string{lock}, Block: true, Autounlock: true, Process: fsm.Process{Host: o.Host, Boot: o.Boot, PID: 7}}
+func (s *scene) take(lock string, o schema.Origin, how string) {
+	a := schema.Acquire{Owner: o.Boot, Locks: []string{lock}, Block: true, Autounlock: true, Process: schema.Process{Host: o.Host, Boot: o.Boot, PID: 7}}
 	if how == "failover" {
 		a.Failover = 10_000
 	}
 	if how == "named" {
-		a.Call = fsm.Call{Name: "job", Digest: 1}
+		a.Call = schema.Call{Name: "job", Digest: 1}
 	}
-	var ask fsm.Ask
+	var ask schema.Ask
 	if node := s.numbers[o.Boot]; node != 0 && how != "direct" {
 		s.requests++
-		ask = fsm.Ask{Node: node, Seq: s.requests}
+		ask = schema.Ask{Node: node, Seq: s.requests}
 	}
 	s.apply(ask, a)
 }
 
 func (s *scene) second() {
 	s.now = s.now.Add(time.Second)
-	s.apply(fsm.Ask{}, fsm.Tick{})
+	s.apply(schema.Ask{}, schema.Tick{})
 	s.step(Links{Nodes: s.links})
 	var watchers Watchers
 	for _, n := range s.nodes {
@@ -242,7 +243,7 @@ func (s *scene) round() {
 			polls[o] = Poll{Since: s.start, Heard: s.now}
 		}
 	}
-	seen := TiesSeen{Holds: s.step(polls).Tied, Reports: map[fsm.Fence]TieReport{}}
+	seen := TiesSeen{Holds: s.step(polls).Tied, Reports: map[schema.Fence]TieReport{}}
 	for _, h := range seen.Holds {
 		seen.Reports[h.Fence] = s.tie
 	}

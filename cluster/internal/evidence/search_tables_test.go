@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // tables numbers the states of the real table for the search, and remembers what each operation makes of them.
@@ -18,8 +19,8 @@ type tables struct {
 	shapes  map[string]tableID
 	results map[operation]outcome
 
-	nodes [3]fsm.Incarnation // through which each host asks
-	fence fsm.Fence
+	nodes [3]schema.Incarnation // through which each host asks
+	fence schema.Fence
 }
 
 type tableID int32
@@ -56,19 +57,19 @@ type outcome struct {
 	late, deskCalled, moved bool
 }
 
-var holderProcess = fsm.Process{Host: "holder", Boot: "1", PID: 7}
+var holderProcess = schema.Process{Host: "holder", Boot: "1", PID: 7}
 
 func newTables(t *testing.T) *tables {
 	ts := &tables{t: t, ids: make(map[string]tableID), shapes: make(map[string]tableID), results: make(map[operation]outcome)}
 	m := fsm.New()
-	apply := func(c fsm.Command) fsm.Result {
-		return m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: c}}}).Results[0]
+	apply := func(c schema.Command) schema.Result {
+		return m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}}).Results[0]
 	}
-	apply(fsm.UseFormat{Format: fsm.LatestFormat})
-	ts.nodes[agentWaiter] = apply(fsm.NodeJoin{Name: "agent", Nonce: [16]byte{1}}).Node
-	ts.nodes[deskWaiter] = apply(fsm.NodeJoin{Name: "server", Nonce: [16]byte{2}}).Node
-	a := fsm.Acquire{Owner: actorNames[holderHost], Locks: []string{"x"}, Autounlock: true, Process: holderProcess}
-	a.Failover = fsm.Millis(searchTimes.Failover.Milliseconds())
+	apply(schema.UseFormat{Format: schema.LatestFormat})
+	ts.nodes[agentWaiter] = apply(schema.NodeJoin{Name: "agent", Nonce: [16]byte{1}}).Node
+	ts.nodes[deskWaiter] = apply(schema.NodeJoin{Name: "server", Nonce: [16]byte{2}}).Node
+	a := schema.Acquire{Owner: actorNames[holderHost], Locks: []string{"x"}, Autounlock: true, Process: holderProcess}
+	a.Failover = schema.Millis(searchTimes.Failover.Milliseconds())
 	ts.fence = apply(a).Fence
 	ts.first = ts.intern(m)
 	return ts
@@ -96,8 +97,8 @@ func (ts *tables) shapeOf(m *fsm.Machine) string {
 	if h == nil {
 		return ""
 	}
-	age := func(t fsm.Millis) fsm.Millis { return min(m.Now()-t, h.Failover+1) }
-	returned := func(t fsm.Millis) fsm.Millis {
+	age := func(t schema.Millis) schema.Millis { return min(m.Now()-t, h.Failover+1) }
+	returned := func(t schema.Millis) schema.Millis {
 		if t <= h.Renewed {
 			return h.Failover + 1
 		}
@@ -105,7 +106,7 @@ func (ts *tables) shapeOf(m *fsm.Machine) string {
 	}
 	shape := []any{h.Contact, h.Pin, age(h.Renewed), max(h.Due(), m.Now()) - m.Now()}
 	for _, w := range m.Snapshot().Waits() {
-		shape = append(shape, w.Request.Owner, returned(w.Returned), w.Called != 0 && age(w.Called) < fsm.RollCallTime)
+		shape = append(shape, w.Request.Owner, returned(w.Returned), w.Called != 0 && age(w.Called) < schema.RollCallTime)
 	}
 	for _, node := range m.Nodes() {
 		shape = append(shape, node.Away, returned(node.Returned))
@@ -123,19 +124,19 @@ func (ts *tables) apply(op operation) outcome {
 		ts.t.Fatal(err)
 	}
 	// A deadline of the table has passed a millisecond after its time, and the leader's tick comes then.
-	now := fsm.Millis(duration(op.now).Milliseconds()) + 2*fsm.Millis(op.now)
-	var ask fsm.Ask
+	now := schema.Millis(duration(op.now).Milliseconds()) + 2*schema.Millis(op.now)
+	var ask schema.Ask
 	if op.seq != 0 {
-		ask = fsm.Ask{Node: ts.nodes[op.host], Seq: uint64(op.seq)}
+		ask = schema.Ask{Node: ts.nodes[op.host], Seq: uint64(op.seq)}
 	}
-	ts.commands(op, m, func(c fsm.Command) {
-		applied := m.Apply(fsm.Entry{Now: now, Proposals: []fsm.Proposal{{Ask: ask, Command: c}}})
-		if r := applied.Results[0]; r.Code == fsm.Refused || r.Code == fsm.NotHeld && op.kind == opRenew {
+	ts.commands(op, m, func(c schema.Command) {
+		applied := m.Apply(schema.Entry{Now: now, Proposals: []schema.Proposal{{Ask: ask, Command: c}}})
+		if r := applied.Results[0]; r.Code == schema.Refused || r.Code == schema.NotHeld && op.kind == opRenew {
 			ts.t.Fatalf("%+v: %v %s", c, r.Code, r.Reason)
 		}
 		for _, e := range applied.Events {
-			out.late = out.late || e.Kind == fsm.EventLate
-			out.deskCalled = out.deskCalled || e.Kind == fsm.EventRollCall && e.Owner == actorNames[deskWaiter]
+			out.late = out.late || e.Kind == schema.EventLate
+			out.deskCalled = out.deskCalled || e.Kind == schema.EventRollCall && e.Owner == actorNames[deskWaiter]
 		}
 	})
 	out.table, out.moved = ts.intern(m), m.Hold(ts.fence) == nil
@@ -143,7 +144,7 @@ func (ts *tables) apply(op operation) outcome {
 	return out
 }
 
-func (ts *tables) commands(op operation, m *fsm.Machine, propose func(fsm.Command)) {
+func (ts *tables) commands(op operation, m *fsm.Machine, propose func(schema.Command)) {
 	// The events of the search need none of a leader's memory, so each gets a new leader.
 	leader := New(Config{View: func(f func(*fsm.Machine)) { f(m) }, NodeGrace: time.Hour}, time.Time{})
 	step := func(e Event) {
@@ -151,22 +152,22 @@ func (ts *tables) commands(op operation, m *fsm.Machine, propose func(fsm.Comman
 			propose(c)
 		}
 	}
-	links := Links{Nodes: map[fsm.Incarnation]Link{ts.nodes[agentWaiter]: {Connected: op.flag}, ts.nodes[deskWaiter]: {Connected: true}}}
+	links := Links{Nodes: map[schema.Incarnation]Link{ts.nodes[agentWaiter]: {Connected: op.flag}, ts.nodes[deskWaiter]: {Connected: true}}}
 	switch op.kind {
 	case opTick:
-		propose(fsm.Tick{})
+		propose(schema.Tick{})
 	case opRenew:
-		c := fsm.Renew{Owner: actorNames[holderHost], Fence: ts.fence}
+		c := schema.Renew{Owner: actorNames[holderHost], Fence: ts.fence}
 		if op.flag {
-			c.Pin = fsm.Pin{Turn: 1, Pinned: true}
+			c.Pin = schema.Pin{Turn: 1, Pinned: true}
 		}
 		propose(c)
 	case opAcquire:
-		propose(fsm.Acquire{Owner: actorNames[op.host], Locks: []string{"x"}, Block: true, Returned: op.flag})
+		propose(schema.Acquire{Owner: actorNames[op.host], Locks: []string{"x"}, Block: true, Returned: op.flag})
 	case opWithdraw:
-		propose(fsm.Withdraw{Ask: fsm.Ask{Node: ts.nodes[op.host], Seq: uint64(op.ask)}})
+		propose(schema.Withdraw{Ask: schema.Ask{Node: ts.nodes[op.host], Seq: uint64(op.ask)}})
 	case opNodeReturned:
-		propose(fsm.NodeReturned{})
+		propose(schema.NodeReturned{})
 	case opElect:
 		step(TermBegan{})
 		step(links)

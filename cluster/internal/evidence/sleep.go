@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // A farm of short-lived hosts collects silent boots whose holds are all overdue. These block nobody, since
@@ -21,24 +22,24 @@ const (
 type sleeper struct {
 	*boot
 	id      string // of the boot
-	records fsm.Hosts
+	records schema.Hosts
 	until   time.Time
 }
 
 // sleepers are in no order.
 type sleepers struct {
 	list    []sleeper
-	origins map[fsm.Origin]bool // of their records and tallies
+	origins map[schema.Origin]bool // of their records and tallies
 }
 
 func (s *step) maySleep(b *boot) bool {
-	longSilent := b.Record.State == fsm.HostSilent && s.quiet(b) >= sleepAfter
+	longSilent := b.Record.State == schema.HostSilent && s.quiet(b) >= sleepAfter
 	departureNeedsRounds := b.departure != nil && (b.departure.over || !b.Record.Node)
 	if !longSilent || departureNeedsRounds {
 		return false
 	}
 	// Any node with its name may take over an origin without a boot.
-	return len(b.Tallies) > 0 && !slices.ContainsFunc(b.Tallies, func(u fsm.Tally) bool { return u.Waits > 0 || u.Overdue < u.Holds || u.Boot == "" })
+	return len(b.Tallies) > 0 && !slices.ContainsFunc(b.Tallies, func(u schema.Tally) bool { return u.Waits > 0 || u.Overdue < u.Holds || u.Boot == "" })
 }
 
 // lull lets the boots sleep that may. Call it only if the table has all records.
@@ -59,7 +60,7 @@ func (s *step) lull() {
 		return true
 	})
 	if len(s.asleep.list) > before {
-		s.records = slices.DeleteFunc(slices.Clone(s.records), func(r *fsm.Host) bool { return s.asleep.origins[r.Origin] })
+		s.records = slices.DeleteFunc(slices.Clone(s.records), func(r *schema.Host) bool { return s.asleep.origins[r.Origin] })
 	}
 }
 
@@ -90,11 +91,11 @@ func (s *step) wake(choose func(*sleeper) bool) (woken bool) {
 func (s *step) wakeAll() { s.wake(func(*sleeper) bool { return true }) }
 
 // awakeTallies wakes the boots that this round must look at, and returns the claims of all that do not sleep.
-func (s *step) awakeTallies(m *fsm.Machine) []fsm.Tally {
+func (s *step) awakeTallies(m *fsm.Machine) []schema.Tally {
 	if len(s.asleep.list) == 0 {
 		return m.Origins()
 	}
-	awake := func(o fsm.Origin) bool { return !s.asleep.origins[o] }
+	awake := func(o schema.Origin) bool { return !s.asleep.origins[o] }
 	origins := m.FindOrigins(awake)
 	comers, claimers := s.newNodes(), make(map[string]bool)
 	for _, o := range origins {
@@ -114,12 +115,12 @@ func (s *step) awakeTallies(m *fsm.Machine) []fsm.Tally {
 		if r.Node && hasAwakeClaims() { // its node would have watched these claims
 			return true
 		}
-		return slices.ContainsFunc(z.Tallies, func(u fsm.Tally) bool { return m.TallyOf(u.Origin) != u })
+		return slices.ContainsFunc(z.Tallies, func(u schema.Tally) bool { return m.TallyOf(u.Origin) != u })
 	})
 	if woken {
 		origins = m.FindOrigins(awake)
 	}
-	tallies := make([]fsm.Tally, len(origins))
+	tallies := make([]schema.Tally, len(origins))
 	for i, o := range origins {
 		tallies[i] = m.TallyOf(o)
 	}

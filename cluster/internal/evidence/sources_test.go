@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -52,9 +53,9 @@ var deathJudges = map[string]func(*scene){
 
 func (s *scene) reportDeath(byNode bool) {
 	h := s.table.Hold(1)
-	spared := s.step(DeathReported{ByNode: byNode, Holds: []*fsm.Hold{h}, Reports: map[fsm.Fence]TieReport{1: s.tie}}).Spared
+	spared := s.step(DeathReported{ByNode: byNode, Holds: []*schema.Hold{h}, Reports: map[schema.Fence]TieReport{1: s.tie}}).Spared
 	if !slices.Contains(spared, h.Fence) {
-		s.apply(fsm.Ask{}, fsm.ProcessGone{Process: h.Process, Fences: []fsm.Fence{h.Fence}})
+		s.apply(schema.Ask{}, schema.ProcessGone{Process: h.Process, Fences: []schema.Fence{h.Fence}})
 	}
 }
 
@@ -77,7 +78,7 @@ func TestSilenceNeverOverrulesASignOfLife(t *testing.T) {
 			source(s)
 			judge(s)
 			record := s.table.Hosts().Find(originOf("w1"))
-			if s.table.Hold(1) == nil || record.State == fsm.HostSilent {
+			if s.table.Hold(1) == nil || record.State == schema.HostSilent {
 				t.Errorf("%s has overruled %s:\n%s", judgeName, sourceName, &s.out)
 			}
 		}
@@ -101,7 +102,7 @@ func TestTheEndOfOneProcessNeverOverrulesATie(t *testing.T) {
 func TestOnlyANodeOrARebootEndsAHoldWithPendingWrites(t *testing.T) {
 	for name, judge := range deathJudges {
 		s := pairScene(t)
-		s.apply(fsm.Ask{}, fsm.NoteWarning{Owner: s.table.Hold(1).Owner, Fence: 1, Turn: 1, Text: fact.FilesText(fact.Writes{}), Writes: &fact.Writes{Kind: fact.WritesNamed}})
+		s.apply(schema.Ask{}, schema.NoteWarning{Owner: s.table.Hold(1).Owner, Fence: 1, Turn: 1, Text: fact.FilesText(fact.Writes{}), Writes: &fact.Writes{Kind: fact.WritesNamed}})
 		judge(s)
 		h, mayEnd := s.table.Hold(1), name == "a pidfd" || name == "a later boot"
 		if (h == nil) != mayEnd || h != nil && !strings.Contains(h.Unsure(), "for two minutes, and run sync") {

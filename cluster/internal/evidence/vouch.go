@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TermBegan gives silent holders time to find this leader. Its command must be the term's first entry:
@@ -14,7 +15,7 @@ type TermBegan struct{}
 
 func (TermBegan) apply(s *step) {
 	if len(s.unrenewed()) > 0 {
-		s.propose(fsm.Reprieve{})
+		s.propose(schema.Reprieve{})
 	}
 }
 
@@ -34,31 +35,31 @@ func (places Watchers) apply(s *step) {
 			byKey[key] = append(byKey[key], p)
 		}
 	}
-	var found, lost []fsm.Fence
+	var found, lost []schema.Fence
 	for _, h := range holds {
-		switch alive, vouched := seenAlive(h, byKey[liveness.KeyOf(h.Process)]), h.Contact == fsm.ContactWatched; {
+		switch alive, vouched := seenAlive(h, byKey[liveness.KeyOf(h.Process)]), h.Contact == schema.ContactWatched; {
 		case alive && !vouched:
 			found = append(found, h.Fence)
 		case !alive && vouched:
 			lost = append(lost, h.Fence)
 		}
 	}
-	for part := range slices.Chunk(found, fsm.MaxNamed) {
-		s.propose(fsm.Vouch{Fences: part})
+	for part := range slices.Chunk(found, schema.MaxNamed) {
+		s.propose(schema.Vouch{Fences: part})
 	}
-	for part := range slices.Chunk(lost, fsm.MaxNamed) {
-		s.propose(fsm.Vouch{Fences: part, Lost: true})
+	for part := range slices.Chunk(lost, schema.MaxNamed) {
+		s.propose(schema.Vouch{Fences: part, Lost: true})
 	}
 }
 
 // seenAlive reports whether one of the nodes would have reported the end of the hold's process.
 // A node that cannot find the process has said so.
-func seenAlive(h *fsm.Hold, nodes []liveness.Place) bool {
+func seenAlive(h *schema.Hold, nodes []liveness.Place) bool {
 	return h.Autounlock && h.Unsure() == "" && slices.ContainsFunc(nodes, func(p liveness.Place) bool { return p.Has(h.Process) })
 }
 
-func (s *step) unrenewed() (holds []*fsm.Hold) {
+func (s *step) unrenewed() (holds []*schema.Hold) {
 	s.View(func(m *fsm.Machine) { holds = m.Unrenewed() })
-	slices.SortFunc(holds, func(a, b *fsm.Hold) int { return cmp.Compare(a.Fence, b.Fence) })
+	slices.SortFunc(holds, func(a, b *schema.Hold) int { return cmp.Compare(a.Fence, b.Fence) })
 	return holds
 }

@@ -1,8 +1,6 @@
 package feed
 
-import (
-	"github.com/lockerd/lockerd/fsm"
-)
+import "github.com/lockerd/lockerd/fsm/schema"
 
 // rememberedEnds is the number of ended holds whose cause a server remembers. A client that has
 // lost the answer to a release retries, and needs the cause then. The number is large enough for
@@ -16,16 +14,16 @@ const rememberedEnds = 1 << 17
 // rememberedEnds.
 type Endings []uint64 // each value is fence<<causeBits | cause
 
-// causeBits is enough for every fsm.Cause.
+// causeBits is enough for every schema.Cause.
 const causeBits = 4
 
 // NewEndings returns Endings without any causes.
 func NewEndings() Endings { return make(Endings, rememberedEnds) }
 
 // Note looks for ended holds in these events, and remembers their causes.
-func (e Endings) Note(events []fsm.Event) {
+func (e Endings) Note(events []schema.Event) {
 	for i := range events {
-		if events[i].Kind == fsm.EventReleased {
+		if events[i].Kind == schema.EventReleased {
 			f := uint64(events[i].Fence)
 			e[f%rememberedEnds] = f<<causeBits | uint64(events[i].Cause)
 		}
@@ -34,10 +32,10 @@ func (e Endings) Note(events []fsm.Event) {
 
 // Cause returns why a hold has ended. It returns CauseNone if the hold has not ended, or if
 // the cause is not known.
-func (e Endings) Cause(f fsm.Fence) fsm.Cause {
+func (e Endings) Cause(f schema.Fence) schema.Cause {
 	at := e[uint64(f)%rememberedEnds]
 	if f == 0 || at>>causeBits != uint64(f) {
-		return fsm.CauseNone
+		return schema.CauseNone
 	}
-	return fsm.Cause(at & (1<<causeBits - 1))
+	return schema.Cause(at & (1<<causeBits - 1))
 }

@@ -4,25 +4,25 @@ package feed
 import (
 	"sync"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Feed sends the table's events to all watchers. A watcher that does not keep up is dropped:
 // its channel closes.
 type Feed struct {
 	mu       sync.Mutex
-	watchers map[chan fsm.Event]struct{}
+	watchers map[chan schema.Event]struct{}
 	closed   bool
 }
 
 // New returns a Feed without watchers.
-func New() *Feed { return &Feed{watchers: make(map[chan fsm.Event]struct{})} }
+func New() *Feed { return &Feed{watchers: make(map[chan schema.Event]struct{})} }
 
 // Subscribe returns a channel with all events from now on, and a function that cancels the
 // subscription. The channel's capacity is buffer. If an event finds the channel full, the channel
 // is closed. The cancel function, [Feed.Skip] and [Feed.Close] also close it.
-func (f *Feed) Subscribe(buffer int) (<-chan fsm.Event, func()) {
-	ch := make(chan fsm.Event, buffer)
+func (f *Feed) Subscribe(buffer int) (<-chan schema.Event, func()) {
+	ch := make(chan schema.Event, buffer)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
@@ -37,7 +37,7 @@ func (f *Feed) Subscribe(buffer int) (<-chan fsm.Event, func()) {
 	}
 }
 
-func (f *Feed) drop(ch chan fsm.Event) {
+func (f *Feed) drop(ch chan schema.Event) {
 	if _, ok := f.watchers[ch]; ok {
 		delete(f.watchers, ch)
 		close(ch)
@@ -45,7 +45,7 @@ func (f *Feed) drop(ch chan fsm.Event) {
 }
 
 // Publish sends events to all watchers.
-func (f *Feed) Publish(events []fsm.Event) {
+func (f *Feed) Publish(events []schema.Event) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for ch := range f.watchers {

@@ -4,12 +4,12 @@ import (
 	"encoding/json"
 	"math/rand/v2"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // NotifyMsg implements memberlist.Delegate. The message is an addressQuery, or says that a process has ended.
 func (g *Gossip) NotifyMsg(b []byte) {
-	var gone fsm.ProcessGone
+	var gone schema.ProcessGone
 	if len(b) > 0 && b[0] == addressMsg {
 		g.heardQuery(b[1:])
 	} else if json.Unmarshal(b, &gone) == nil {
@@ -40,7 +40,7 @@ func (g *Gossip) LocalState(bool) []byte { return encoded(g.Deaths()) }
 
 // MergeRemoteState implements memberlist.Delegate.
 func (g *Gossip) MergeRemoteState(b []byte, _ bool) {
-	var list []fsm.ProcessGone
+	var list []schema.ProcessGone
 	if len(b) > maxState || json.Unmarshal(b, &list) != nil {
 		return
 	}
@@ -54,7 +54,7 @@ func (g *Gossip) MergeRemoteState(b []byte, _ bool) {
 const maxBroadcast = 1000
 
 // broadcast encodes a report. If the holds and waiters of the process do not all fit, it leaves some out.
-func broadcast(gone fsm.ProcessGone) []byte {
+func broadcast(gone schema.ProcessGone) []byte {
 	b := encoded(gone)
 	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.Tickets) > 1 {
 		if n := len(gone.Tickets); n > 0 { // drop waiters first, because they block nobody

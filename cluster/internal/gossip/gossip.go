@@ -24,7 +24,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/cluster/internal/resolve"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -79,12 +79,12 @@ type Config struct {
 	Names     map[string]string // names of servers by id, saved before this node restarted
 	Network   Network           // nil outside simulations
 
-	Cluster   func() string              // id of this node's cluster; empty until the node has one
-	Self      func() Member              // the information for other nodes about this node
-	Related   func(a, b string) bool     // whether restores or recoveries link two clusters; may be nil
-	ServerIDs func() []string            // ids of the cluster's servers, as Raft knows them
-	Deaths    func() []fsm.ProcessGone   // ended processes whose report the cluster has not answered yet
-	Heard     func(gone fsm.ProcessGone) // called when gossip reports an ended process; must tolerate repeats
+	Cluster   func() string                 // id of this node's cluster; empty until the node has one
+	Self      func() Member                 // the information for other nodes about this node
+	Related   func(a, b string) bool        // whether restores or recoveries link two clusters; may be nil
+	ServerIDs func() []string               // ids of the cluster's servers, as Raft knows them
+	Deaths    func() []schema.ProcessGone   // ended processes whose report the cluster has not answered yet
+	Heard     func(gone schema.ProcessGone) // called when gossip reports an ended process; must tolerate repeats
 
 	// The following fields are for a node with keys.
 	Keys     func() []Key           // at least one, the preferred one first; nil for a node without keys

@@ -14,20 +14,20 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
 func TestOnlyUnansweredReportsAreSpread(t *testing.T) {
-	var unanswered []fsm.ProcessGone
+	var unanswered []schema.ProcessGone
 	for pid := range int32(50) {
-		unanswered = append(unanswered, fsm.ProcessGone{Process: fsm.Process{Host: "h", PID: pid}, Fences: make([]fsm.Fence, 1+20*pid)})
+		unanswered = append(unanswered, schema.ProcessGone{Process: schema.Process{Host: "h", PID: pid}, Fences: make([]schema.Fence, 1+20*pid)})
 	}
 	heard := make(map[int32]bool)
 	g := unconnected(Config{
-		Deaths: func() []fsm.ProcessGone { return unanswered },
-		Heard:  func(gone fsm.ProcessGone) { heard[gone.Process.PID] = true },
+		Deaths: func() []schema.ProcessGone { return unanswered },
+		Heard:  func(gone schema.ProcessGone) { heard[gone.Process.PID] = true },
 	})
 	const overhead, limit = 3, 1300
 	for i := 0; len(heard) < len(unanswered); i++ {
@@ -82,11 +82,11 @@ func TestKilledMemberReturnsAtAnotherAddress(t *testing.T) {
 }
 
 func FuzzNotifyMsg(f *testing.F) {
-	f.Add(encoded(fsm.ProcessGone{Fences: []fsm.Fence{1}}))
+	f.Add(encoded(schema.ProcessGone{Fences: []schema.Fence{1}}))
 	f.Add([]byte(`@{"i":"a","a":"","r":"127.0.0.1:1"}`))
 	f.Add([]byte(`@{"i":"b","a":"127.0.0.1:1"}`))
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		g := unconnected(Config{ID: "a", Heard: func(fsm.ProcessGone) {}}) // it has no socket
+		g := unconnected(Config{ID: "a", Heard: func(schema.ProcessGone) {}}) // it has no socket
 		g.conflicts = map[string]*conflict{"b": {}}
 		g.NotifyMsg(b)
 	})
@@ -128,7 +128,7 @@ func TestConcurrentAnnouncementsLeaveTheNewestData(t *testing.T) {
 			defer runtime.Gosched() // let another call overtake this one
 			return Member{ID: "a", Name: fmt.Sprint("n", changes.Load())}
 		},
-		Deaths: func() []fsm.ProcessGone { return nil },
+		Deaths: func() []schema.ProcessGone { return nil },
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -39,7 +39,7 @@ func newServer(t *testing.T) Config {
 		Cluster:   func() string { return "" },
 		Self:      func() Member { return Member{ID: "a", Name: "n1"} },
 		ServerIDs: func() []string { return nil },
-		Deaths:    func() []fsm.ProcessGone { return nil },
+		Deaths:    func() []schema.ProcessGone { return nil },
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -35,8 +35,8 @@ func startKeyed(t *testing.T, id, ids string, insecure bool, join *keyed) *keyed
 	k.ids.Store(ids)
 	c := Config{
 		Log: hclog.NewNullLogger(), Context: ctx, ID: id, Bind: "127.0.0.1:0", Insecure: insecure,
-		Cluster: func() string { return "c" }, ServerIDs: func() []string { return nil }, Deaths: func() []fsm.ProcessGone { return nil },
-		Heard: func(gone fsm.ProcessGone) { k.heard.Store(gone.Process.PID) },
+		Cluster: func() string { return "c" }, ServerIDs: func() []string { return nil }, Deaths: func() []schema.ProcessGone { return nil },
+		Heard: func(gone schema.ProcessGone) { k.heard.Store(gone.Process.PID) },
 		Self: func() Member {
 			return Member{ID: id, Name: id, Addr: id + ":1", Keys: k.ids.Load().(string), Insecure: insecure}
 		},
@@ -71,7 +71,7 @@ var lastPID atomic.Int32
 func awaitTalk(t *testing.T, all ...*keyed) {
 	t.Helper()
 	for _, from := range all {
-		gone := fsm.ProcessGone{Process: fsm.Process{PID: lastPID.Add(1)}}
+		gone := schema.ProcessGone{Process: schema.Process{PID: lastPID.Add(1)}}
 		testwait.Within(t, 2*time.Minute, "a message of "+from.ID, func() error {
 			for _, to := range all {
 				if to == from || to.heard.Load() == gone.Process.PID && slices.ContainsFunc(to.All(), func(m Member) bool { return m.ID == from.ID && m.Keys == from.ids.Load() }) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/rules/share"
@@ -45,7 +46,7 @@ type Local struct {
 	DiskHangs  bool
 	DiskFree   int64 // bytes
 
-	Clients     fsm.Usage
+	Clients     schema.Usage
 	Now         time.Time
 	Certificate keys.Validity
 }
@@ -59,7 +60,7 @@ type Facts struct {
 	Snapshot     error // why the last snapshot has failed
 	Flaw         error // see fsm.Machine.Flaw
 	History      error // why the history loses records
-	Limits       []fsm.Usage
+	Limits       []schema.Usage
 	Fills        []share.Fill
 	Access       map[string]Access // by the id of the member
 	UnknownHosts []string          // names in the lock rules that have no address
@@ -98,21 +99,21 @@ type Facts struct {
 
 // Table is what the checks need of the lock table. An agent has the zero value.
 type Table struct {
-	Now     fsm.Millis
-	Oldest  *fsm.Wait  // see fsm.Machine.LongestCountedWait
-	Waited  fsm.Millis // the part of its wait that counts
-	Orders  []*fsm.Order
-	Pauses  fsm.Pauses
-	Settled fsm.Millis
+	Now     schema.Millis
+	Oldest  *schema.Wait  // see fsm.Machine.LongestCountedWait
+	Waited  schema.Millis // the part of its wait that counts
+	Orders  []*schema.Order
+	Pauses  schema.Pauses
+	Settled schema.Millis
 
-	Clock     fsm.Clock
+	Clock     schema.Clock
 	Deadlocks int
 
 	InheritedDrains []string // see fsm.Machine.InheritedDrains
 }
 
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.
-func TableOf(m *fsm.Machine, now fsm.Millis) Table {
+func TableOf(m *fsm.Machine, now schema.Millis) Table {
 	open, _ := m.Orders()
 	oldest, waited := m.LongestCountedWait(now)
 	return Table{
@@ -124,7 +125,7 @@ func TableOf(m *fsm.Machine, now fsm.Millis) Table {
 // LongestWait returns the longest wait that counts.
 func (t Table) LongestWait() time.Duration { return time.Duration(t.Waited) * time.Millisecond }
 
-func (t Table) since(then fsm.Millis) time.Duration {
+func (t Table) since(then schema.Millis) time.Duration {
 	return time.Duration(t.Clock.Between(then, t.Now)) * time.Millisecond
 }
 
@@ -297,7 +298,7 @@ func (f *Facts) checkMembers(p *findings) {
 func (f *Facts) checkTable(p *findings) {
 	t := f.Table
 	for _, o := range t.Orders {
-		if freezes := o.Action == "freeze" || o.Action == "fsfreeze"; freezes && o.State == fsm.OrderFrozen && t.since(o.Frozen) >= longFreeze {
+		if freezes := o.Action == "freeze" || o.Action == "fsfreeze"; freezes && o.State == schema.OrderFrozen && t.since(o.Frozen) >= longFreeze {
 			p.add(api.Warning, "freeze", fmt.Sprintf("see lockctl orders; lockctl %s %d ends it", strings.Replace(o.Action, "freeze", "thaw", 1), o.ID),
 				"order %d of %s has been frozen for %v", o.ID, transport.Excerpt(o.By), t.since(o.Frozen).Round(time.Second))
 		}
@@ -307,7 +308,7 @@ func (f *Facts) checkTable(p *findings) {
 	case t.Oldest.Request.Standby:
 		p.add(api.Warning, "wait", "see lockctl locks, and lockctl why for its lock; give all replicas of a service the same --job",
 			"a standby has waited for %v, and no holder of the same job is known to be well", waited.Round(time.Second))
-	case t.Oldest.Request.ShownMode() == fsm.Slots:
+	case t.Oldest.Request.ShownMode() == schema.Slots:
 		p.add(api.Warning, "wait", "see lockctl slots, and lockctl why for its pool; if jobs usually run this long, raise --long-wait of lockerd",
 			"a request has waited for %v without moving up in its pool", waited.Round(time.Second))
 	default:

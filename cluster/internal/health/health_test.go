@@ -10,19 +10,19 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
-func holdThatIs(s fsm.Standing, wanted bool) func(*Facts) {
-	h := &fsm.Hold{Fence: 7, Locks: []string{"db"}, Process: fsm.Process{Host: "n7"}, Detail: &fsm.Detail{Stranded: s == fsm.StandingStranded}}
-	return func(f *Facts) { f.Holds.Findings = []fsm.Finding{{Hold: h, Standing: s, Wanted: wanted}} }
+func holdThatIs(s schema.Standing, wanted bool) func(*Facts) {
+	h := &schema.Hold{Fence: 7, Locks: []string{"db"}, Process: schema.Process{Host: "n7"}, Detail: &schema.Detail{Stranded: s == schema.StandingStranded}}
+	return func(f *Facts) { f.Holds.Findings = []schema.Finding{{Hold: h, Standing: s, Wanted: wanted}} }
 }
 
 func healthy() *Facts {
 	return &Facts{
 		Local: Local{
-			Clients: fsm.Usage{What: "clients", Used: 79, Max: 100}, Now: time.Unix(20, 0),
+			Clients: schema.Usage{What: "clients", Used: 79, Max: 100}, Now: time.Unix(20, 0),
 			Certificate: keys.Validity{From: time.Unix(10, 0), Due: time.Unix(20, 0), Until: time.Unix(30, 0), Subject: "ca"},
 		},
 		Disk: Disk{Size: 128 << 20, Free: 80 << 20, MinFree: 64 << 20}, Access: map[string]Access{"": {Policy: "a"}},
@@ -30,8 +30,8 @@ func healthy() *Facts {
 		ID: "1", Name: "n1", LongWait: time.Hour, Reports: map[string]Report{"2": {DiskWrite: 99 * time.Millisecond, Ahead: time.Second}},
 		Servers: []api.ServerStatus{{Name: "n1", ID: "1", Reachable: true}, {Name: "n2", ID: "2", Reachable: true}},
 		Members: []api.Member{{Name: "n1", Version: "1.0.0"}, {Name: "n2", Version: "1.0.0"}},
-		Table: Table{Now: 4_000_000, Oldest: &fsm.Wait{}, Waited: 3_599_999, Orders: []*fsm.Order{
-			{Action: "freeze", State: fsm.OrderFrozen, Frozen: 3_700_001}, {Action: "checkpoint", State: fsm.OrderFrozen},
+		Table: Table{Now: 4_000_000, Oldest: &schema.Wait{}, Waited: 3_599_999, Orders: []*schema.Order{
+			{Action: "freeze", State: schema.OrderFrozen, Frozen: 3_700_001}, {Action: "checkpoint", State: schema.OrderFrozen},
 		}},
 	}
 }
@@ -82,7 +82,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"snapshot", api.Warning, "EACCES", func(f *Facts) { f.Snapshot = errors.New("EACCES") }},
 		{"limit", api.Warning, "80 clients", func(f *Facts) { f.Clients.Used++ }},
 		{"limit", api.Critical, "more than 100 are refused", func(f *Facts) { f.Clients.Used = 100 }},
-		{"limit", api.Warning, "/ resume", func(f *Facts) { f.Limits = []fsm.Usage{{Used: 8, Max: 8, Remedy: "resume"}} }},
+		{"limit", api.Warning, "/ resume", func(f *Facts) { f.Limits = []schema.Usage{{Used: 8, Max: 8, Remedy: "resume"}} }},
 		{"certificate", api.Warning, `"ca", which expires`, func(f *Facts) { f.Now = time.Unix(21, 0) }},
 		{"certificate", api.Critical, "expired at", func(f *Facts) { f.Now = time.Unix(31, 0) }},
 		{"certificate", api.Critical, "not valid before", func(f *Facts) { f.Now = time.Unix(9, 0) }},
@@ -103,13 +103,13 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"upgrade", api.Notice, "1.0.0 on n1; 1.0.0+0123456789ab on n2", func(f *Facts) { f.Members[1].Version = "1.0.0+0123456789ab" }},
 		{"refused", api.Warning, "too old: a, b / upgrade", func(f *Facts) { f.Refused = map[string]string{"b": TooOld, "a": TooOld} }},
 		{"refused", api.Notice, "comes from 192.0.2.7", func(f *Facts) { f.WrongKey = []string{"192.0.2.7"} }},
-		{"stuck", api.Warning, "run lockctl break --fence 7 /", holdThatIs(fsm.StandingStranded, true)},
-		{"stuck", api.Warning, "lockctl restart", holdThatIs(fsm.StandingSuspended, true)},
-		{"stuck", api.Warning, "its work has ended, and then run lockctl break --now --fence 7 /", holdThatIs(fsm.StandingUnconfirmed, true)},
-		{"stuck", api.Notice, "was cut short", holdThatIs(fsm.StandingCutShort, true)},
-		{"stuck", api.Notice, "jobs on n7 are past their failover time", holdThatIs(fsm.StandingOverdue, true)},
+		{"stuck", api.Warning, "run lockctl break --fence 7 /", holdThatIs(schema.StandingStranded, true)},
+		{"stuck", api.Warning, "lockctl restart", holdThatIs(schema.StandingSuspended, true)},
+		{"stuck", api.Warning, "its work has ended, and then run lockctl break --now --fence 7 /", holdThatIs(schema.StandingUnconfirmed, true)},
+		{"stuck", api.Notice, "was cut short", holdThatIs(schema.StandingCutShort, true)},
+		{"stuck", api.Notice, "jobs on n7 are past their failover time", holdThatIs(schema.StandingOverdue, true)},
 		{"unwatched", api.Notice, "(unproven holds: 1)", func(f *Facts) { f.Holds.Unproven = 1 }},
-		{"stuck", api.Notice, "the next request would wait", holdThatIs(fsm.StandingStranded, false)},
+		{"stuck", api.Notice, "the next request would wait", holdThatIs(schema.StandingStranded, false)},
 		{"server", api.Warning, "replaces it when it has been silent for 1m0s", func(f *Facts) { f.ReplaceAfter, f.Servers[1].Reachable = time.Minute, false }},
 		{"server", api.Warning, "enough servers are there", func(f *Facts) {
 			f.ReplaceAfter, f.Expect, f.Servers[0].Voter, f.Servers[1].Reachable = time.Minute, 1, true, false
@@ -129,19 +129,21 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		}},
 		{"history", api.Warning, "EIO", func(f *Facts) { f.History = errors.New("EIO") }},
 		{"backup", api.Warning, "no space", func(f *Facts) { f.Backup = errors.New("no space") }},
-		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) { *f.Table.Orders[0] = fsm.Order{ID: 7, Action: "fsfreeze", State: fsm.OrderFrozen} }},
+		{"freeze", api.Warning, "lockctl fsthaw 7", func(f *Facts) {
+			*f.Table.Orders[0] = schema.Order{ID: 7, Action: "fsfreeze", State: schema.OrderFrozen}
+		}},
 		{"deadlock", api.Warning, "deadlock (cycles: 2)", func(f *Facts) { f.Table.Deadlocks = 2 }},
 		{"wait", api.Warning, "waited for 1h0m0s / see lockctl locks; give the replicas of a service --standby", func(f *Facts) { f.Table.Waited++ }},
-		{"wait", api.Warning, "without moving up in its pool / see lockctl slots", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Mode = 4_000_000, fsm.Slots }},
+		{"wait", api.Warning, "without moving up in its pool / see lockctl slots", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Mode = 4_000_000, schema.Slots }},
 		{"wait", api.Warning, "no holder of the same job", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Standby = 4_000_000, true }},
 		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
 		{"drain", api.Warning, "gets no locks: w1 / to let it work, run lockctl resume --node w1;", func(f *Facts) { f.Table.InheritedDrains = []string{"w1"} }},
-		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(fsm.Pauses, 1) }},
+		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(schema.Pauses, 1) }},
 		{"silent-host", api.Warning, "lockctl forget 'n 7'", func(f *Facts) { f.Hosts = []api.Host{{Name: "n 7", State: api.HostSilent, Holds: 2}} }},
 		{"silent-host", api.Warning, "start its node; its locks come free by themselves", func(f *Facts) { f.Hosts = []api.Host{{State: api.HostSilent, Holds: 2, SelfFreeing: 2}} }},
 		{"silent-host", api.Notice, "past their failover time: n7", func(f *Facts) { f.Hosts = []api.Host{{Name: "n7", State: api.HostSilent, Holds: 2, Overdue: 2}} }},
-		{"vouched", api.Notice, "jobs on n7 are stopped", holdThatIs(fsm.StandingStopped, false)},
-		{"vouched", api.Warning, "(holds: 1)", holdThatIs(fsm.StandingStopped, true)},
+		{"vouched", api.Notice, "jobs on n7 are stopped", holdThatIs(schema.StandingStopped, false)},
+		{"vouched", api.Warning, "(holds: 1)", holdThatIs(schema.StandingStopped, true)},
 		{"unwatched", api.Notice, "pod1 (unwatched holds: 2)", func(f *Facts) { f.Hosts = []api.Host{{Name: "pod1", Unwatched: 2}} }},
 	} {
 		f := healthy()

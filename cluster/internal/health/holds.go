@@ -6,19 +6,20 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // Holds are the holds that are not known to be well.
 type Holds struct {
-	Backdrop fsm.Table
-	Findings []fsm.Finding
+	Backdrop schema.Table
+	Findings []schema.Finding
 	Unproven int // see fsm.ReviewTroubles
 }
 
 // HoldsOf reviews a table, and delays no grant for long. The parameter now is the replicated time.
-func HoldsOf(table func(func(*fsm.Machine)), now fsm.Millis) (h Holds) {
+func HoldsOf(table func(func(*fsm.Machine)), now schema.Millis) (h Holds) {
 	table(func(m *fsm.Machine) { h.Backdrop = view.Backdrop(m, now) })
 	h.Findings, h.Unproven = fsm.ReviewTroubles(table, now)
 	return h
@@ -27,14 +28,14 @@ func HoldsOf(table func(func(*fsm.Machine)), now fsm.Millis) (h Holds) {
 // checkHolds only chooses the words for the standings of holds. Everybody sees its messages, and lock rules may hide
 // the names of a lock, its owner and its work.
 func (f *Facts) checkHolds(p *findings) {
-	var urgent, others, stopped, overdue []fsm.Finding
+	var urgent, others, stopped, overdue []schema.Finding
 	for _, v := range f.Holds.Findings {
 		inDoubt := f.Holds.Backdrop.Hosts.Doubt(v.Hold) != nil
 		switch s := v.Standing; {
-		case inDoubt && (s == fsm.StandingSilent || s == fsm.StandingOverdue): // see checkHosts
-		case s == fsm.StandingStopped:
+		case inDoubt && (s == schema.StandingSilent || s == schema.StandingOverdue): // see checkHosts
+		case s == schema.StandingStopped:
 			stopped = append(stopped, v)
-		case s == fsm.StandingOverdue:
+		case s == schema.StandingOverdue:
 			overdue = append(overdue, v)
 		case isUrgent(v):
 			urgent = append(urgent, v)
@@ -45,7 +46,7 @@ func (f *Facts) checkHolds(p *findings) {
 	f.addStuck(p, append(urgent, others...))
 	if len(stopped) > 0 {
 		severity := api.Notice
-		if slices.ContainsFunc(stopped, fsm.Finding.NeedsPerson) {
+		if slices.ContainsFunc(stopped, schema.Finding.NeedsPerson) {
 			severity = api.Warning
 		}
 		p.add(severity, "vouched", "lockctl locks marks them; continue such a job, or read its messages: its key may be refused",
@@ -62,10 +63,10 @@ func (f *Facts) checkHolds(p *findings) {
 }
 
 // isUrgent leaves out the rest of a job that was cut short, because it may still do useful work, and then ends by itself.
-func isUrgent(v fsm.Finding) bool { return v.Wanted && v.Standing != fsm.StandingCutShort }
+func isUrgent(v schema.Finding) bool { return v.Wanted && v.Standing != schema.StandingCutShort }
 
 // urgency says how much a stuck hold matters to the cluster.
-func urgency(v fsm.Finding) (severity, effect string) {
+func urgency(v schema.Finding) (severity, effect string) {
 	switch {
 	case isUrgent(v):
 		return api.Warning, "requests wait"
@@ -75,7 +76,7 @@ func urgency(v fsm.Finding) (severity, effect string) {
 	return api.Notice, "the next request would wait"
 }
 
-func (f *Facts) addStuck(p *findings, stuck []fsm.Finding) {
+func (f *Facts) addStuck(p *findings, stuck []schema.Finding) {
 	for _, v := range stuck[:min(len(stuck), maxListed)] {
 		severity, effect := urgency(v)
 		h := withoutNames(view.Finding(f.Holds.Backdrop, v))
@@ -96,7 +97,7 @@ func withoutNames(h api.Hold) api.Hold {
 	return h
 }
 
-func hostsOf(list []fsm.Finding) string {
+func hostsOf(list []schema.Finding) string {
 	hosts := make([]string, len(list))
 	for i, v := range list {
 		hosts[i] = v.Hold.Process.Host

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -48,8 +48,8 @@ func (f *Facts) checkHosts(p *findings) {
 // syncFirst returns the step that a killed container with pending writes needs, or "". Such a container looks like a
 // host that is down, but its kernel lives.
 func (f *Facts) syncFirst(host api.Host) string {
-	mayStillWrite := func(v fsm.Finding) bool {
-		return fsm.MeansHost(v.Hold.Process.Host, host.Name) && v.Hold.Facts().Writes.KeepLock()
+	mayStillWrite := func(v schema.Finding) bool {
+		return schema.MeansHost(v.Hold.Process.Host, host.Name) && v.Hold.Facts().Writes.KeepLock()
 	}
 	if !slices.ContainsFunc(f.Holds.Findings, mayStillWrite) {
 		return ""

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
@@ -25,22 +25,22 @@ type Disk struct {
 	MinFree            int64  // below this many free bytes, a leader refuses new locks
 }
 
-func isFull(u fsm.Usage) bool { return u.Max > 0 && u.Used >= u.Max }
+func isFull(u schema.Usage) bool { return u.Max > 0 && u.Used >= u.Max }
 
-func isNear(u fsm.Usage) bool { return u.Max > 0 && u.Used*100/u.Max >= nearLimit }
+func isNear(u schema.Usage) bool { return u.Max > 0 && u.Used*100/u.Max >= nearLimit }
 
 // IsCrowded reports whether a node warns of its clients, or of one of its own tables.
-func IsCrowded(clients fsm.Usage, fills []share.Fill) bool {
+func IsCrowded(clients schema.Usage, fills []share.Fill) bool {
 	return isNear(clients) || slices.ContainsFunc(fills, share.Fill.Warns)
 }
 
-func usageText(u fsm.Usage) string {
+func usageText(u schema.Usage) string {
 	return fmt.Sprintf("there are %d %s, and more than %d are refused", u.Used, u.What, u.Max)
 }
 
 // checkLimits warns of everything that is about to run out.
 func (f *Facts) checkLimits(p *findings) {
-	near := func(severity string, u fsm.Usage) {
+	near := func(severity string, u schema.Usage) {
 		if isNear(u) {
 			p.add(severity, "limit", u.Remedy, "%s", usageText(u))
 		}

@@ -3,7 +3,7 @@ package history
 import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -24,10 +24,10 @@ func (r *Record) Describe(admin bool) api.Record {
 	case Wait:
 		d.Kind, d.Waited = api.RecordWait, r.Ended-r.Began
 	default:
-		d.Waited, d.Took, d.NotRun = r.Waited, r.Ended-r.Began, r.Exit == fsm.ExitNotRun
+		d.Waited, d.Took, d.NotRun = r.Waited, r.Ended-r.Began, r.Exit == schema.ExitNotRun
 	}
 	if r.Kind == Hold || r.GaveUp {
-		d.Verdict, d.Failed, d.Saved = r.Verdict().String(), r.Failed(), r.Exit == fsm.ExitSaved && r.wasSaved()
+		d.Verdict, d.Failed, d.Saved = r.Verdict().String(), r.Failed(), r.Exit == schema.ExitSaved && r.wasSaved()
 	}
 	if r.Kind == Running {
 		d.Ended = 0
@@ -42,7 +42,7 @@ func (r *Record) Describe(admin bool) api.Record {
 	if status, known := r.Exit.Status(); known {
 		d.Status = new(int(status))
 	}
-	if r.Cause != fsm.CauseNone {
+	if r.Cause != schema.CauseNone {
 		d.Cause = r.Cause.String()
 	}
 	return d

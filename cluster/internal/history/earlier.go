@@ -8,12 +8,13 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// The table does not judge the runs from before fsm.FormatResults, and they state nothing about their jobs. So the
+// The table does not judge the runs from before schema.FormatResults, and they state nothing about their jobs. So the
 // rules of that time decide which of their failures are open, until the leader has handed these over to the table.
 
-// poolFailureAge is how long a failure in a pool was open before fsm.FormatResults.
+// poolFailureAge is how long a failure in a pool was open before schema.FormatResults.
 const poolFailureAge = 24 * time.Hour
 
 // notePoolFailure keeps each user's last failure in a pool that the table may not have judged, however many runs follow it.
@@ -40,7 +41,7 @@ func (r result) hasUserOf(other result) bool {
 func (r Reader) unjudgedUntil() (until int64) {
 	r.Table(func(m *fsm.Machine) {
 		until = int64(m.HandoverTime())
-		if m.Format() < fsm.FormatResults {
+		if m.Format() < schema.FormatResults {
 			until = time.Now().Add(time.Minute).UnixMilli() // the leader's clock may be ahead
 		}
 	})
@@ -66,9 +67,9 @@ func (j *job) earlierFailures(p *present, until int64) (list []result) {
 
 // leavesWork reports whether a run has failed, or has given way for good, and its user has not succeeded in the later runs.
 func (r result) leavesWork(later []result, p *present) bool {
-	mayGoOn := p.waiters > 0 || slices.ContainsFunc(p.holds, func(h *fsm.Hold) bool { return h.UserName() == r.actors.Value().user })
-	redone := slices.ContainsFunc(later, func(v result) bool { return v.hasUserOf(r) && v.verdict() == fsm.VerdictSucceeded })
-	return !redone && (r.failed() || r.cause.GivesWay() && r.exit != fsm.ExitNotRun && !mayGoOn)
+	mayGoOn := p.waiters > 0 || slices.ContainsFunc(p.holds, func(h *schema.Hold) bool { return h.UserName() == r.actors.Value().user })
+	redone := slices.ContainsFunc(later, func(v result) bool { return v.hasUserOf(r) && v.verdict() == schema.VerdictSucceeded })
+	return !redone && (r.failed() || r.cause.GivesWay() && r.exit != schema.ExitNotRun && !mayGoOn)
 }
 
 // addEarlierFailures adds the open failures that the table lacks.
@@ -85,9 +86,9 @@ func (t *presentJobs) addEarlierFailures(d *api.Job, lock string, j *job, q *Job
 	}
 }
 
-// Handover returns the commands that give the table the open failures from before fsm.FormatResults.
+// Handover returns the commands that give the table the open failures from before schema.FormatResults.
 // It returns none if the table does not wait for them.
-func (r Reader) Handover(ctx context.Context) (commands []fsm.Reopen, err error) {
+func (r Reader) Handover(ctx context.Context) (commands []schema.Reopen, err error) {
 	var until int64
 	r.Table(func(m *fsm.Machine) { until = int64(m.HandoverTime()) })
 	if until == 0 {
@@ -98,21 +99,21 @@ func (r Reader) Handover(ctx context.Context) (commands []fsm.Reopen, err error)
 	if err != nil {
 		return nil, err
 	}
-	var failures []fsm.EarlierFailure
+	var failures []schema.EarlierFailure
 	x := r.Store.jobs
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.all.Ascend(func(j *job) bool {
 		for _, v := range j.earlierFailures(cmp.Or(table.byLock[j.name], new(present)), until) {
 			a := v.actors.Value()
-			failures = append(failures, fsm.EarlierFailure{Lock: j.name, User: a.user, Run: fsm.EarlierRun{
-				Fence: v.fence, Host: a.host, By: a.by, Ended: fsm.Millis(v.ended), Took: fsm.Millis(max(v.ended-v.began, 0)), Cause: v.cause, Exit: v.exit,
+			failures = append(failures, schema.EarlierFailure{Lock: j.name, User: a.user, Run: schema.EarlierRun{
+				Fence: v.fence, Host: a.host, By: a.by, Ended: schema.Millis(v.ended), Took: schema.Millis(max(v.ended-v.began, 0)), Cause: v.cause, Exit: v.exit,
 			}})
 		}
 		return true
 	})
-	for some := range slices.Chunk(failures, fsm.MaxReopened) {
-		commands = append(commands, fsm.Reopen{Failures: some})
+	for some := range slices.Chunk(failures, schema.MaxReopened) {
+		commands = append(commands, schema.Reopen{Failures: some})
 	}
-	return append(commands, fsm.Reopen{Last: true}), nil
+	return append(commands, schema.Reopen{Last: true}), nil
 }

@@ -6,14 +6,15 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestUpgradeForgetsNoOpenFailure(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
 		s.m, s.log = fsm.New(), nil
-		s.do(fsm.UseFormat{Format: fsm.FormatResults - 1}, fsm.NodeJoin{Name: "n", Nonce: [16]byte{1}})
+		s.do(schema.UseFormat{Format: schema.FormatResults - 1}, schema.NodeJoin{Name: "n", Nonce: [16]byte{1}})
 		s.Skip(s.m, 1)
-		finish := func(a fsm.Acquire, status uint8) {
+		finish := func(a schema.Acquire, status uint8) {
 			time.Sleep(time.Millisecond)
 			s.finish(a, status)
 		}
@@ -45,7 +46,7 @@ func TestUpgradeForgetsNoOpenFailure(t *testing.T) {
 			}
 		}
 		open("last:ann", "library:ann", "pool:ann")
-		s.do(fsm.UseFormat{Format: fsm.FormatResults})
+		s.do(schema.UseFormat{Format: schema.FormatResults})
 		finish(command("bob", "library"), 0)
 		open("last:ann", "library:ann", "pool:ann")
 		commands, err := s.indexReader().Handover(t.Context())
@@ -56,7 +57,7 @@ func TestUpgradeForgetsNoOpenFailure(t *testing.T) {
 		time.Sleep(poolFailureAge)
 		open("last:ann", "library:ann", "pool:ann")
 		finish(take("ann", "library"), 0)
-		s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "pool", User: "ann"}})
+		s.do(schema.Dismiss{Selection: schema.Selection{Lock: "pool", User: "ann"}})
 		open("last:ann")
 	}, func(c *Config) { c.Age = 96 * time.Hour })
 }

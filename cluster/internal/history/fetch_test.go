@@ -4,15 +4,15 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestNewServerCopiesTheHistory(t *testing.T) {
 	simulate(t, func(t *testing.T, old *server) {
 		late := newServer(t)
 		fence := old.do(command("ann", "a")).Fence
-		old.do(fsm.Output{Owner: "n1_7_ann", Locks: []string{"a"}, Fence: fence, Path: "/log", Ended: true, Tail: "disk is full"})
-		old.do(fsm.Release{Fence: fence, Exit: fsm.Exited(3)})
+		old.do(schema.Output{Owner: "n1_7_ann", Locks: []string{"a"}, Fence: fence, Path: "/log", Ended: true, Tail: "disk is full"})
+		old.do(schema.Release{Fence: fence, Exit: schema.Exited(3)})
 		for range 20 {
 			old.pairs(20)
 		}

@@ -3,13 +3,13 @@ package history
 import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Runs is the input for the metrics of jobs.
 type Runs struct {
 	Waits, Holds Histogram
-	Schedules    []fsm.Schedule
+	Schedules    []schema.Schedule
 	Pools        []Pool
 	Services     []*view.ServiceCount
 	MoreServices int      // the locks with named jobs that Services leaves out

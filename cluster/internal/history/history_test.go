@@ -19,6 +19,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // server is a table with its log and its history. Tests run it in simulated time, on real files.
@@ -26,7 +27,7 @@ type server struct {
 	*Store
 	t      testing.TB
 	m      *fsm.Machine
-	log    []fsm.Entry
+	log    []schema.Entry
 	born   time.Time
 	room   atomic.Int64
 	others []Source
@@ -42,7 +43,7 @@ func newServer(t testing.TB, change ...func(*Config)) *server {
 	s.Store = New(c)
 	s.Start()
 	t.Cleanup(func() { s.Close() })
-	s.do(fsm.UseFormat{Format: fsm.LatestFormat}, fsm.NodeJoin{Name: "n", Nonce: [16]byte{1}})
+	s.do(schema.UseFormat{Format: schema.LatestFormat}, schema.NodeJoin{Name: "n", Nonce: [16]byte{1}})
 	return s
 }
 
@@ -57,32 +58,32 @@ func (s *server) must(err error) {
 	}
 }
 
-func (s *server) entry(commands ...fsm.Command) fsm.Entry {
-	e := fsm.Entry{Now: fsm.Millis(time.Since(s.born).Milliseconds()), Unix: fsm.Millis(time.Now().UnixMilli())}
+func (s *server) entry(commands ...schema.Command) schema.Entry {
+	e := schema.Entry{Now: schema.Millis(time.Since(s.born).Milliseconds()), Unix: schema.Millis(time.Now().UnixMilli())}
 	for _, c := range commands {
-		p := fsm.Proposal{Command: c}
-		if a, ok := c.(fsm.Acquire); ok && a.Block {
-			p.Ask = fsm.Ask{Node: 1, Seq: uint64(len(s.log))}
+		p := schema.Proposal{Command: c}
+		if a, ok := c.(schema.Acquire); ok && a.Block {
+			p.Ask = schema.Ask{Node: 1, Seq: uint64(len(s.log))}
 		}
 		e.Proposals = append(e.Proposals, p)
 	}
 	return e
 }
 
-func (s *server) do(commands ...fsm.Command) fsm.Result { return s.apply(s.entry(commands...)) }
+func (s *server) do(commands ...schema.Command) schema.Result { return s.apply(s.entry(commands...)) }
 
-func (s *server) apply(e fsm.Entry) fsm.Result {
+func (s *server) apply(e schema.Entry) schema.Result {
 	s.log = append(s.log, e)
 	o := s.m.Apply(e)
 	s.Apply(s.m, uint64(len(s.log)), time.Time{}, e, o)
-	if o.Results[0].Code == fsm.Refused {
+	if o.Results[0].Code == schema.Refused {
 		s.t.Fatal(o.Results[0].Reason)
 	}
 	return o.Results[0]
 }
 
 // install acts like a snapshot with these further entries.
-func (s *server) install(entries []fsm.Entry) {
+func (s *server) install(entries []schema.Entry) {
 	for _, e := range entries {
 		s.m.Apply(e)
 	}
@@ -104,17 +105,17 @@ func (s *server) restart(snapshot int) {
 	}
 }
 
-func take(user string, locks ...string) fsm.Acquire {
-	return fsm.Acquire{Owner: "n1_7_" + user, Locks: locks, Choice: fsm.All, Process: fsm.Process{Host: "n1.example.com", PID: 7}}
+func take(user string, locks ...string) schema.Acquire {
+	return schema.Acquire{Owner: "n1_7_" + user, Locks: locks, Choice: schema.All, Process: schema.Process{Host: "n1.example.com", PID: 7}}
 }
 
-func free(user string, locks ...string) fsm.Release {
-	return fsm.Release{Owner: "n1_7_" + user, Locks: locks}
+func free(user string, locks ...string) schema.Release {
+	return schema.Release{Owner: "n1_7_" + user, Locks: locks}
 }
 
 // pairs runs jobs with records of about 1 KB, all in one entry.
 func (s *server) pairs(n int) {
-	var list []fsm.Command
+	var list []schema.Command
 	for lock := strings.Repeat("x", 1000); n > 0; n-- {
 		list = append(list, take("ann", lock), free("ann", lock))
 	}
@@ -184,14 +185,14 @@ func TestRecordSaysWhoWaitedAndWhoBrokeTheHold(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
 		s.do(take("ann", "db"))
 		a := take("bob", "db")
-		a.Block, a.Extras = true, fsm.Extras{Record: true, Command: "sh job.sh", Terms: &fsm.Terms{Reason: "why"}}
+		a.Block, a.Extras = true, schema.Extras{Record: true, Command: "sh job.sh", Terms: &schema.Terms{Reason: "why"}}
 		s.do(a)
 		time.Sleep(2 * time.Second)
 		s.do(free("ann", "db"))
 		time.Sleep(3 * time.Second)
-		s.do(fsm.Break{Locks: a.Locks, By: "eve@n2"})
+		s.do(schema.Break{Locks: a.Locks, By: "eve@n2"})
 		s.Flush()
-		s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: 2, Exit: fsm.Exited(143)})
+		s.do(schema.Release{Owner: a.Owner, Locks: a.Locks, Fence: 2, Exit: schema.Exited(143)})
 		s.restart(len(s.log))
 		now := time.Now().UnixMilli()
 		want := api.Record{
@@ -208,7 +209,7 @@ func TestQuerySelectsByNameHostUserAndOverlap(t *testing.T) {
 	simulate(t, func(_ *testing.T, s *server) {
 		s.do(take("ann", "db/a"), take("joann", "x", "db/ab"), take("bob", "caf\xe9"), free("bob", "caf\xe9"))
 		time.Sleep(70 * time.Minute)
-		s.do(free("joann", "x"), take("bob", "x"), free("bob", "x"), fsm.Note{Action: "pause", Lock: "db/", Prefix: true, By: "root@n2"})
+		s.do(free("joann", "x"), take("bob", "x"), free("bob", "x"), schema.Note{Action: "pause", Lock: "db/", Prefix: true, By: "root@n2"})
 		middle := s.born.Add(time.Minute).UnixMilli()
 		for range 2 {
 			s.want(Query{}, "1 pause 4 2 3")
@@ -305,7 +306,7 @@ func TestIdleStoreWritesNothingAndForgetsOldRecords(t *testing.T) {
 		s.pairs(2)
 		time.Sleep(time.Minute)
 		_, before := s.files()
-		s.do(fsm.Tick{})
+		s.do(schema.Tick{})
 		time.Sleep(time.Hour)
 		if _, after := s.files(); len(before) == 0 || !bytes.Equal(before, after) {
 			t.Error("the records were not written, or the files have changed without new records")
@@ -363,8 +364,8 @@ func TestHangingDiskCostsOnlyRecords(t *testing.T) {
 		s := newServer(t, func(c *Config) { c.Room = func() int64 { return <-disk } })
 		s.Flush()
 		began := time.Now()
-		note := fsm.Note{Action: "x", Text: strings.Repeat("x", blockBytes)}
-		s.Apply(s.m, 2, began, fsm.Entry{}, fsm.Outcome{Notes: slices.Repeat([]fsm.Note{note}, maxQueued+2)})
+		note := schema.Note{Action: "x", Text: strings.Repeat("x", blockBytes)}
+		s.Apply(s.m, 2, began, schema.Entry{}, schema.Outcome{Notes: slices.Repeat([]schema.Note{note}, maxQueued+2)})
 		if s.Err() == nil || time.Since(began) > 0 {
 			t.Errorf("got the error %v after %v, want an overflow at once", s.Err(), time.Since(began))
 		}
@@ -406,13 +407,13 @@ func TestDamageBecomesAGap(t *testing.T) {
 
 func TestUsageCountsSlotsWithinThePeriod(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
-		slots := func(user string, n uint32) fsm.Acquire {
+		slots := func(user string, n uint32) schema.Acquire {
 			a := take(user, "gpu")
-			a.Block, a.Terms = true, &fsm.Terms{Take: n}
+			a.Block, a.Terms = true, &schema.Terms{Take: n}
 			return a
 		}
-		for _, c := range []fsm.Command{ // one each second
-			fsm.SetSlots{Lock: "gpu", Count: 4},
+		for _, c := range []schema.Command{ // one each second
+			schema.SetSlots{Lock: "gpu", Count: 4},
 			slots("ann", 3), slots("bob", 1), slots("cy", 2), slots("dan", 4), free("ann", "gpu"),
 			free("dan", "gpu"), free("bob", "gpu"), free("cy", "gpu"), slots("bob", 1), slots("eve", 4),
 		} {
@@ -444,11 +445,11 @@ func TestUsageLeavesOutGapsAndGuests(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
 		for i, user := range []string{"ann", "guest"} {
 			a := take(user, "rig")
-			a.Terms = &fsm.Terms{Pass: fsm.Pass{Fence: fsm.Fence(i), Seal: fsm.Seal{1}}}
+			a.Terms = &schema.Terms{Pass: schema.Pass{Fence: schema.Fence(i), Seal: schema.Seal{1}}}
 			s.do(a)
 		}
 		time.Sleep(3 * time.Second)
-		s.install([]fsm.Entry{s.entry(fsm.Tick{})})
+		s.install([]schema.Entry{s.entry(schema.Tick{})})
 		time.Sleep(time.Second)
 		u, err := s.source().Usage(t.Context(), Query{Lock: []byte("rig")}, all)
 		if err != nil || u.Holds != 1 || u.Gaps != 1 || u.Missing != 3000 || u.InUse != 1000 {
@@ -477,8 +478,8 @@ func FuzzDecode(f *testing.F) {
 }
 
 // jobs returns the outcome of one job for each of n locks.
-func (s *server) jobs(n int) (fsm.Entry, fsm.Outcome) {
-	var list []fsm.Command
+func (s *server) jobs(n int) (schema.Entry, schema.Outcome) {
+	var list []schema.Command
 	for i := range n {
 		a := take("alice", fmt.Sprint("build/", i))
 		a.Command = "make"

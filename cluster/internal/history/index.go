@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/btree"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -65,12 +65,12 @@ type job struct {
 
 // result is a small form of a run's record.
 type result struct {
-	fence             fsm.Fence
+	fence             schema.Fence
 	began, ended      int64
 	actors            unique.Handle[actors]
-	job               fsm.Job // its Digest is 0 unless the run had only slots or shared locks
-	exit              fsm.Exit
-	cause             fsm.Cause
+	job               schema.Job // its Digest is 0 unless the run had only slots or shared locks
+	exit              schema.Exit
+	cause             schema.Cause
 	continues, gaveUp bool
 	pooled, repeats   bool
 	startedOver       bool
@@ -115,16 +115,16 @@ func (r result) record() *Record {
 	return v
 }
 
-func (r result) jobID(lock string) fsm.JobID {
+func (r result) jobID(lock string) schema.JobID {
 	a := r.actors.Value()
-	return fsm.JobID{Lock: cmp.Or(a.jobLock, lock), User: a.user, Program: a.command, Digest: r.job.Digest}
+	return schema.JobID{Lock: cmp.Or(a.jobLock, lock), User: a.user, Program: a.command, Digest: r.job.Digest}
 }
 
-func (r result) verdict() fsm.Verdict {
+func (r result) verdict() schema.Verdict {
 	return (&Record{Exit: r.exit, Cause: r.cause, Job: r.job, GaveUp: r.gaveUp}).Verdict()
 }
 
-func (r result) failed() bool { return r.verdict() == fsm.VerdictFailed }
+func (r result) failed() bool { return r.verdict() == schema.VerdictFailed }
 
 func latestFirst(a, b result) int {
 	return cmp.Or(cmp.Compare(b.ended, a.ended), cmp.Compare(b.fence, a.fence), cmp.Compare(b.began, a.began))
@@ -141,7 +141,7 @@ func (j *job) add(r result) {
 		j.recent = slices.Insert(j.recent, i, r)
 	}
 	j.recent = j.recent[:min(len(j.recent), maxRecent)]
-	if r.verdict() == fsm.VerdictSucceeded && latestFirst(r, j.good) < 0 {
+	if r.verdict() == schema.VerdictSucceeded && latestFirst(r, j.good) < 0 {
 		j.good = r
 	}
 	j.notePoolFailure(r)
@@ -304,7 +304,7 @@ func (x *index) addPage(p Page, from Position) {
 }
 
 // addExit adds an exit status that has come after the end of its hold.
-func (x *index) addExit(c fsm.Release) {
+func (x *index) addExit(c schema.Release) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for _, name := range c.Locks {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // A pageEnd ends a query at the last lock of its page, so that a page does not pay for the later ones.
@@ -47,9 +48,9 @@ func (q *JobQuery) resultsOfPage(m *fsm.Machine) (results []*fsm.JobResult) {
 
 // holdsOfPage returns the holds of the page's locks, sorted by fence. Without Failed, a query lists every lock with a
 // running job, so those can fill the page.
-func (q *JobQuery) holdsOfPage(table *fsm.Claims) (holds []*fsm.Hold) {
+func (q *JobQuery) holdsOfPage(table *fsm.Claims) (holds []*schema.Hold) {
 	end := pageEnd{q: q}
-	isOutside := func(h *fsm.Hold) bool { return !slices.ContainsFunc(h.Locks, q.wantsName) }
+	isOutside := func(h *schema.Hold) bool { return !slices.ContainsFunc(h.Locks, q.wantsName) }
 	for _, h := range table.UnsortedHolds() {
 		if isOutside(h) {
 			continue
@@ -66,6 +67,6 @@ func (q *JobQuery) holdsOfPage(table *fsm.Claims) (holds []*fsm.Hold) {
 	}
 	end.cut()
 	holds = slices.DeleteFunc(holds, isOutside)
-	slices.SortFunc(holds, func(a, b *fsm.Hold) int { return cmp.Compare(a.Fence, b.Fence) })
+	slices.SortFunc(holds, func(a, b *schema.Hold) int { return cmp.Compare(a.Fence, b.Fence) })
 	return holds
 }

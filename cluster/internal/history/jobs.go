@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -231,7 +231,7 @@ func (j *job) addRuns(d *api.Job, lock string, p *present, q *JobQuery, since in
 		if r.failed() && d.LastFailure == nil {
 			d.LastFailure = describe()
 		}
-		if r.verdict() == fsm.VerdictSucceeded && d.LastSuccess == nil {
+		if r.verdict() == schema.VerdictSucceeded && d.LastSuccess == nil {
 			d.LastSuccess = describe()
 		}
 		if q.Recent {
@@ -288,7 +288,7 @@ func (src Source) Output(ctx context.Context, q Query, sees func(locks []string)
 }
 
 // outputRecord returns a record of the kind Output.
-func outputRecord(c fsm.Output, now int64) *Record {
+func outputRecord(c schema.Output, now int64) *Record {
 	r := &Record{Kind: Output, Locks: c.Locks, Began: now, Ended: now, Fence: c.Fence, Owner: c.Owner, User: c.User, Command: c.Path, Reason: c.Tail, Waited: -1, Key: c.Key}
 	if c.Ended {
 		r.Waited = int64(c.Size)

@@ -11,20 +11,21 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func (s *server) indexReader() Reader {
 	return Reader{Store: s.Store, Others: s.others, Table: func(f func(*fsm.Machine)) { f(s.m) }}
 }
 
-func command(user, lock string) fsm.Acquire {
+func command(user, lock string) schema.Acquire {
 	a := take(user, lock)
 	a.Record = true
 	return a
 }
 
-func (s *server) finish(a fsm.Acquire, status uint8) {
-	s.do(fsm.Release{Fence: s.do(a).Fence, Exit: fsm.Exited(status)})
+func (s *server) finish(a schema.Acquire, status uint8) {
+	s.do(schema.Release{Fence: s.do(a).Fence, Exit: schema.Exited(status)})
 }
 
 // wantJobs compares the jobs with lines of the form NAME FAILURES/RUNS, followed by their state.
@@ -68,11 +69,11 @@ func TestCostOfTheSummaryIgnoresHealthyJobs(t *testing.T) {
 		waiter.Block = true
 		s.do(waiter)
 		warned := command("ann", "warned")
-		s.do(fsm.NoteWarning{Owner: warned.Owner, Fence: s.do(warned).Fence, Turn: 1, Text: "checkpoints fail"})
+		s.do(schema.NoteWarning{Owner: warned.Owner, Fence: s.do(warned).Fence, Turn: 1, Text: "checkpoints fail"})
 		silent := command("ann", "silent")
-		silent.Autounlock, silent.Process = true, fsm.Process{Host: "mute", PID: 7}
+		silent.Autounlock, silent.Process = true, schema.Process{Host: "mute", PID: 7}
 		s.do(silent)
-		s.do(fsm.NoteHosts{Set: []fsm.Host{{Origin: silent.Process.Origin(), State: fsm.HostSilent, Heard: 1}}})
+		s.do(schema.NoteHosts{Set: []schema.Host{{Origin: silent.Process.Origin(), State: schema.HostSilent, Heard: 1}}})
 		const troubled = "failed 1/1 running waiting!, silent 0/0 running!, warned 0/0 running!"
 		s.wantJobs(JobQuery{}, troubled)
 		const healthy = 2000
@@ -95,9 +96,9 @@ func TestJobsHaveTheirLastResultsAlsoAfterARestart(t *testing.T) {
 		s.wantJobs(JobQuery{}, "ci/a 1/1!")
 		s.finish(command("bob", "ci/a"), 0)
 		s.finish(command("bob", "db"), 0)
-		s.do(fsm.Release{Fence: s.do(take("bob", "plain")).Fence})
-		s.do(fsm.Release{Fence: s.do(command("bob", "undone")).Fence, Exit: fsm.ExitNotRun})
-		s.do(command("ann", "ci/b"), fsm.Break{Locks: []string{"ci/b"}, By: "root"})
+		s.do(schema.Release{Fence: s.do(take("bob", "plain")).Fence})
+		s.do(schema.Release{Fence: s.do(command("bob", "undone")).Fence, Exit: schema.ExitNotRun})
+		s.do(command("ann", "ci/b"), schema.Break{Locks: []string{"ci/b"}, By: "root"})
 		s.do(command("ann", "ci/0"))
 		queued := command("bob", "ci/0")
 		queued.Block = true
@@ -119,9 +120,9 @@ func TestJobGetsAnExitStatusThatComesAfterItsHold(t *testing.T) {
 		a := command("ann", "a")
 		a.Autounlock = true
 		fence := s.do(a).Fence
-		s.do(fsm.ProcessGone{Process: a.Process, Fences: []fsm.Fence{fence}})
+		s.do(schema.ProcessGone{Process: a.Process, Fences: []schema.Fence{fence}})
 		s.wantJobs(JobQuery{}, "a 0/1")
-		s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: fsm.Exited(2)})
+		s.do(schema.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: schema.Exited(2)})
 		s.wantJobs(JobQuery{}, "a 1/1!")
 	})
 }
@@ -130,26 +131,26 @@ func TestOnlyANamedJobGetsADeathThatComesAfterItsHold(t *testing.T) {
 	for name, want := range map[string]struct{ unknown, died string }{"export": {"a 0/1!", "a 1/1!"}, "": {"a 0/1", "a 0/1"}} {
 		simulate(t, func(_ *testing.T, s *server) {
 			a := command("ann", "a")
-			a.Autounlock, a.Job.Reports, a.Call = true, false, fsm.Call{Name: name, Digest: 1}
+			a.Autounlock, a.Job.Reports, a.Call = true, false, schema.Call{Name: name, Digest: 1}
 			fence := s.do(a).Fence
-			s.do(fsm.ProcessGone{Process: a.Process, Fences: []fsm.Fence{fence}})
+			s.do(schema.ProcessGone{Process: a.Process, Fences: []schema.Fence{fence}})
 			s.wantJobs(JobQuery{}, want.unknown)
-			s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: fsm.ExitDied})
+			s.do(schema.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: schema.ExitDied})
 			s.wantJobs(JobQuery{}, want.died)
 		})
 	}
 }
 
-func inPool(user string) fsm.Acquire {
+func inPool(user string) schema.Acquire {
 	a := command(user, "pool")
-	a.Mode, a.Slots = fsm.Slots, 4
+	a.Mode, a.Slots = schema.Slots, 4
 	return a
 }
 
 func TestSuccessInAPoolHidesNoFailure(t *testing.T) {
 	shared := command("ann", "pool")
-	shared.Mode = fsm.Shared
-	for _, a := range []fsm.Acquire{inPool("ann"), shared} {
+	shared.Mode = schema.Shared
+	for _, a := range []schema.Acquire{inPool("ann"), shared} {
 		simulate(t, func(t *testing.T, s *server) {
 			run := func(n int, status uint8) {
 				for range n {
@@ -176,7 +177,7 @@ func TestSuccessInAPoolHidesNoFailure(t *testing.T) {
 			run(200, 1)
 			run(1, 0)
 			want("pool 49/50!", 202, 1)
-			s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "pool"}})
+			s.do(schema.Dismiss{Selection: schema.Selection{Lock: "pool"}})
 			want("pool 49/50", 0, 0)
 		}, func(c *Config) { c.Age = 48 * time.Hour })
 	}
@@ -187,9 +188,9 @@ func TestLateFailureInABusyPoolIsKept(t *testing.T) {
 		a := inPool("ann")
 		a.Autounlock = true
 		fence := s.do(a).Fence
-		s.do(fsm.ProcessGone{Process: a.Process, Fences: []fsm.Fence{fence}})
+		s.do(schema.ProcessGone{Process: a.Process, Fences: []schema.Fence{fence}})
 		s.wantJobs(JobQuery{}, "pool 0/1")
-		s.do(fsm.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: fsm.Exited(2)})
+		s.do(schema.Release{Owner: a.Owner, Locks: a.Locks, Fence: fence, Exit: schema.Exited(2)})
 		for range maxRecent {
 			s.finish(inPool("bob"), 0)
 		}
@@ -198,13 +199,13 @@ func TestLateFailureInABusyPoolIsKept(t *testing.T) {
 }
 
 func TestOnlyARunThatSaysSoContinuesAnother(t *testing.T) {
-	request := func(host, user string) fsm.Acquire {
+	request := func(host, user string) schema.Acquire {
 		a := command(user, "a")
 		a.Owner, a.Process.Host, a.Command, a.Block = host+"_7_"+user, host, "render", true
-		a.Job, a.PreemptAfter, a.Notice, a.Failover = fsm.Job{Reports: true, Resumes: true}, 1, 1000, 60_000
+		a.Job, a.PreemptAfter, a.Notice, a.Failover = schema.Job{Reports: true, Resumes: true}, 1, 1000, 60_000
 		return a
 	}
-	for _, cause := range []fsm.Cause{fsm.CauseFailover, fsm.CauseDrained} {
+	for _, cause := range []schema.Cause{schema.CauseFailover, schema.CauseDrained} {
 		for _, restored := range []bool{false, true} {
 			simulate(t, func(t *testing.T, s *server) {
 				want := func(open int, moved bool, to string) {
@@ -213,38 +214,38 @@ func TestOnlyARunThatSaysSoContinuesAnother(t *testing.T) {
 					s.must(err)
 					j := p.Jobs[0]
 					r := j.Recent[len(j.Recent)-1]
-					if r.Cause != cause.String() || r.Failed != (cause == fsm.CauseFailover) || r.Moved != moved || r.MovedTo != to || j.OpenFailures != open {
+					if r.Cause != cause.String() || r.Failed != (cause == schema.CauseFailover) || r.Moved != moved || r.MovedTo != to || j.OpenFailures != open {
 						t.Errorf("%v: got %d open failures and %+v, want %d and moved %v to %q", cause, j.OpenFailures, r, open, moved, to)
 					}
 				}
-				holder := func() fsm.Fence { return s.m.Holders("a")[0].Fence }
+				holder := func() schema.Fence { return s.m.Holders("a")[0].Fence }
 				fence := s.do(request("h1", "ann")).Fence
 				s.do(request("h2", "bob"))
-				if cause == fsm.CauseDrained {
-					s.do(fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}, fsm.Vacate{Host: "h1"}, fsm.Release{Fence: fence, Exit: fsm.Exited(169)})
+				if cause == schema.CauseDrained {
+					s.do(schema.Pause{Scope: schema.ScopeHost, Name: "h1"}, schema.Vacate{Host: "h1"}, schema.Release{Fence: fence, Exit: schema.Exited(169)})
 				}
 				for s.m.Hold(fence) != nil && time.Since(s.born) < time.Hour {
 					time.Sleep(10 * time.Second)
-					s.do(fsm.Tick{})
+					s.do(schema.Tick{})
 				}
 				want(1, false, "")
 
 				// A job that was saved goes on when it asks again. After a failover, only a restore tells.
-				saved, open := cause == fsm.CauseDrained, 1
+				saved, open := cause == schema.CauseDrained, 1
 				if saved {
 					open = 0
 				}
 				s.do(request("h3", "ann"))
 				want(open, saved, "")
-				s.do(fsm.Release{Fence: holder(), Exit: fsm.Exited(0)})
+				s.do(schema.Release{Fence: holder(), Exit: schema.Exited(0)})
 				want(open, saved, "")
 				to := ""
 				if restored {
 					to = "h3"
-					s.do(fsm.NoteCheckpoint{Owner: "h3_7_ann", Fence: holder(), Turn: 1, Continues: true})
+					s.do(schema.NoteCheckpoint{Owner: "h3_7_ann", Fence: holder(), Turn: 1, Continues: true})
 					want(0, true, to)
 				}
-				s.do(fsm.Release{Fence: holder(), Exit: fsm.Exited(0)})
+				s.do(schema.Release{Fence: holder(), Exit: schema.Exited(0)})
 				s.restart(len(s.log))
 				want(0, restored, to)
 			})
@@ -254,7 +255,7 @@ func TestOnlyARunThatSaysSoContinuesAnother(t *testing.T) {
 
 func TestSilenceHidesAFailureOnlyForItsTime(t *testing.T) {
 	simulate(t, func(_ *testing.T, s *server) {
-		s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "night/", Prefix: true, User: "ann"}, For: 60_000})
+		s.do(schema.Dismiss{Selection: schema.Selection{Lock: "night/", Prefix: true, User: "ann"}, For: 60_000})
 		s.finish(command("ann", "night/a"), 1)
 		s.finish(command("bob", "night/b"), 1)
 		s.wantJobs(JobQuery{}, "night/a 1/1, night/b 1/1!")
@@ -300,7 +301,7 @@ func TestJobsOfAGapComeFromAnotherServerLater(t *testing.T) {
 func TestRecordsOfEarlierReleasesAreRuns(t *testing.T) {
 	x := newIndex()
 	var p Page
-	for _, r := range []Record{{Locks: []string{"a"}, Command: "make", Cause: fsm.CauseFailover}, {Locks: []string{"b"}, Exit: fsm.Exited(0)}, {Locks: []string{"plain"}}} {
+	for _, r := range []Record{{Locks: []string{"a"}, Command: "make", Cause: schema.CauseFailover}, {Locks: []string{"b"}, Exit: schema.Exited(0)}, {Locks: []string{"plain"}}} {
 		p.Data = appendRecord(p.Data, Position{}, &r)
 	}
 	if x.addPage(p, origin); x.all.Len() != 2 || x.failing.Len() != 1 {

@@ -7,23 +7,23 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func namedJob(lock, name string, digest uint64) fsm.Acquire {
+func namedJob(lock, name string, digest uint64) schema.Acquire {
 	a := command("ann", lock)
-	a.Job.Reports, a.Call = true, fsm.Call{Name: name, Digest: digest}
+	a.Job.Reports, a.Call = true, schema.Call{Name: name, Digest: digest}
 	return a
 }
 
 func TestNameSelectsAJobAlsoAfterARestart(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
-		long := strings.Repeat("x", fsm.MaxName)
+		long := strings.Repeat("x", schema.MaxName)
 		s.finish(namedJob("db", long, 1), 3)
-		s.do(fsm.Release{Fence: s.do(namedJob("db", "report", 2)).Fence, Exit: fsm.Accepted(255)})
-		c := new(namedJob("db", "load", 3)).GiveUp(fsm.Ask{}, 0)
-		c.Exit, c.Reason = fsm.Unstarted(255), long[:fsm.MaxHoldReason]
-		s.do(fsm.Dismiss{Selection: fsm.Selection{Lock: "db", Job: "load"}, For: fsm.MaxMute}, c)
+		s.do(schema.Release{Fence: s.do(namedJob("db", "report", 2)).Fence, Exit: schema.Accepted(255)})
+		c := new(namedJob("db", "load", 3)).GiveUp(schema.Ask{}, 0)
+		c.Exit, c.Reason = schema.Unstarted(255), long[:schema.MaxHoldReason]
+		s.do(schema.Dismiss{Selection: schema.Selection{Lock: "db", Job: "load"}, For: schema.MaxMute}, c)
 		for range 2 {
 			s.wantJobs(JobQuery{}, "db 2/3!")
 			s.wantJobs(JobQuery{Job: []byte(long)}, "db 1/1!")
@@ -57,7 +57,7 @@ func TestExperimentsNeitherCountAsNamedJobsNorHideThem(t *testing.T) {
 
 func TestForgottenExperimentsDoNotCountAsNamedJobs(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
-		s.do(fsm.SetMemory{Bytes: 1 << 20})
+		s.do(schema.SetMemory{Bytes: 1 << 20})
 		s.finish(namedJob("db", "backup", 1), 1)
 		time.Sleep(time.Second)
 		for i := uint64(2); len(s.m.Forgotten()) == 0; i++ {
@@ -72,7 +72,7 @@ func TestForgottenExperimentsDoNotCountAsNamedJobs(t *testing.T) {
 
 func TestSuccessInTheFutureMakesItsJobTheLaggard(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
-		e := s.entry(fsm.Release{Fence: s.do(namedJob("db", "backup", 1)).Fence, Exit: fsm.Exited(0)})
+		e := s.entry(schema.Release{Fence: s.do(namedJob("db", "backup", 1)).Fence, Exit: schema.Exited(0)})
 		e.Unix += 3_600_000
 		s.apply(e)
 		s.finish(namedJob("db", "report", 2), 0)
@@ -84,29 +84,31 @@ func TestSuccessInTheFutureMakesItsJobTheLaggard(t *testing.T) {
 
 func TestStuckHoldNeedsAttention(t *testing.T) {
 	simulate(t, func(_ *testing.T, s *server) {
-		for lock, failover := range map[string]fsm.Millis{"stays": 0, "moves": 60_000} {
+		for lock, failover := range map[string]schema.Millis{"stays": 0, "moves": 60_000} {
 			a := command("ann", lock)
 			a.Autounlock, a.Failover, a.Notice = true, failover, 1000
-			s.do(fsm.Unsure{Fence: s.do(a).Fence, Process: a.Process, Text: "a child may still work"})
+			s.do(schema.Unsure{Fence: s.do(a).Fence, Process: a.Process, Text: "a child may still work"})
 		}
 		s.wantJobs(JobQuery{}, "moves 0/0 running, stays 0/0 running!")
-		s.do(fsm.Release{Fence: s.m.Holders("stays")[0].Fence, Exit: fsm.Exited(0)})
+		s.do(schema.Release{Fence: s.m.Holders("stays")[0].Fence, Exit: schema.Exited(0)})
 		s.wantJobs(JobQuery{}, "moves 0/0 running, stays 0/1")
 	})
 }
 
 func TestWaiterSharesTheAlarmOfTheHoldBeforeIt(t *testing.T) {
-	process := fsm.Process{Host: "mute", PID: 7}
-	for name, spoil := range map[string]func(fsm.Fence) fsm.Command{
-		"silent": func(fsm.Fence) fsm.Command {
-			return fsm.NoteHosts{Set: []fsm.Host{{Origin: process.Origin(), State: fsm.HostSilent, Heard: 1}}}
+	process := schema.Process{Host: "mute", PID: 7}
+	for name, spoil := range map[string]func(schema.Fence) schema.Command{
+		"silent": func(schema.Fence) schema.Command {
+			return schema.NoteHosts{Set: []schema.Host{{Origin: process.Origin(), State: schema.HostSilent, Heard: 1}}}
 		},
-		"unsure":    func(f fsm.Fence) fsm.Command { return fsm.Unsure{Fence: f, Process: process, Text: "cannot tell"} },
-		"suspended": func(f fsm.Fence) fsm.Command { return fsm.Suspend{Fence: f, By: "root"} },
+		"unsure": func(f schema.Fence) schema.Command {
+			return schema.Unsure{Fence: f, Process: process, Text: "cannot tell"}
+		},
+		"suspended": func(f schema.Fence) schema.Command { return schema.Suspend{Fence: f, By: "root"} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s *server) {
-				fence := s.do(fsm.Acquire{Owner: "bob", Locks: []string{"db"}, Process: process, Autounlock: true}).Fence // of a library
+				fence := s.do(schema.Acquire{Owner: "bob", Locks: []string{"db"}, Process: process, Autounlock: true}).Fence // of a library
 				waiter := namedJob("db", "nightly", 1)
 				waiter.Block, waiter.Command = true, "work"
 				s.do(waiter)
@@ -125,10 +127,10 @@ func TestWaiterSharesTheAlarmOfTheHoldBeforeIt(t *testing.T) {
 func TestJobThatContinuesAfterAnotherOneHasAWarning(t *testing.T) {
 	simulate(t, func(_ *testing.T, s *server) {
 		long := command("ann", "sum")
-		long.Job = fsm.Job{Reports: true, Resumes: true, Digest: 7}
-		s.do(fsm.Release{Fence: s.do(long).Fence, Exit: fsm.ExitSaved})
+		long.Job = schema.Job{Reports: true, Resumes: true, Digest: 7}
+		s.do(schema.Release{Fence: s.do(long).Fence, Exit: schema.ExitSaved})
 		s.finish(command("bob", "sum"), 0)
-		s.do(fsm.NoteCheckpoint{Owner: long.Owner, Fence: s.do(long).Fence, Turn: 1, Continues: true})
+		s.do(schema.NoteCheckpoint{Owner: long.Owner, Fence: s.do(long).Fence, Turn: 1, Continues: true})
 		p, err := s.indexReader().Jobs(s.t.Context(), JobQuery{Prefix: true, Failed: true, Trouble: true})
 		s.must(err)
 		if len(p.Jobs) != 1 || !strings.Contains(p.Jobs[0].Warning, "bob has had the lock") {

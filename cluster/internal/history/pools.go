@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Pool is the state of a lock that has a stored count.
@@ -37,8 +38,8 @@ func StoredPools(view func(func(*fsm.Machine))) (pools []Pool) {
 }
 
 // queuesOf returns Waiting and LongestWait for each lock that has waiters.
-func queuesOf(waits []*fsm.Wait, tableTime fsm.Millis) map[string]Present {
-	now := fsm.Moment{Table: tableTime, Unix: fsm.Millis(time.Now().UnixMilli())}
+func queuesOf(waits []*schema.Wait, tableTime schema.Millis) map[string]Present {
+	now := schema.Moment{Table: tableTime, Unix: schema.Millis(time.Now().UnixMilli())}
 	queues := make(map[string]Present)
 	for _, w := range waits {
 		for _, name := range w.Request.Locks {
@@ -50,4 +51,4 @@ func queuesOf(waits []*fsm.Wait, tableTime fsm.Millis) map[string]Present {
 }
 
 // ShowsPool reports whether the record tells the count of a pool.
-func (r *Record) ShowsPool() bool { return r.Mode == fsm.Slots && len(r.Locks) == 1 && r.Count > 0 }
+func (r *Record) ShowsPool() bool { return r.Mode == schema.Slots && len(r.Locks) == 1 && r.Count > 0 }

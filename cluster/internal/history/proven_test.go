@@ -3,7 +3,7 @@ package history
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -14,17 +14,17 @@ func TestStatedNameCannotOverwriteTheOutputOfAProvenRun(t *testing.T) {
 			key    uint64
 			want   string
 		}{
-			{true, transport.KeyOfRequest(fsm.RequestID{}), "first"},
-			{true, transport.KeyOfRequest(fsm.RequestID{2}), "first"},
-			{true, transport.KeyOfRequest(fsm.RequestID{1}), "second"},
+			{true, transport.KeyOfRequest(schema.RequestID{}), "first"},
+			{true, transport.KeyOfRequest(schema.RequestID{2}), "first"},
+			{true, transport.KeyOfRequest(schema.RequestID{1}), "second"},
 			{true, 0, "second"},
-			{false, transport.KeyOfRequest(fsm.RequestID{2}), "second"},
+			{false, transport.KeyOfRequest(schema.RequestID{2}), "second"},
 		} {
 			a := command("ann", "a")
-			a.ID, a.Proven = fsm.RequestID{1}, c.proven
-			o := fsm.Output{Owner: a.Owner, User: "ann", Locks: a.Locks, Fence: s.do(a).Fence, Path: "/log", Ended: true, Tail: "first"}
+			a.ID, a.Proven = schema.RequestID{1}, c.proven
+			o := schema.Output{Owner: a.Owner, User: "ann", Locks: a.Locks, Fence: s.do(a).Fence, Path: "/log", Ended: true, Tail: "first"}
 			s.do(o)
-			s.do(fsm.Release{Fence: o.Fence, Exit: fsm.Exited(3)})
+			s.do(schema.Release{Fence: o.Fence, Exit: schema.Exited(3)})
 			o.Key, o.Tail = c.key, "second"
 			s.do(o)
 			q := Query{Lock: []byte("a"), Fence: o.Fence}

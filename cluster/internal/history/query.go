@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -25,17 +25,17 @@ type Query struct {
 	Lock         []byte // empty for all records
 	Prefix       bool   // Lock is the beginning of a name
 	Host, User   []byte
-	Job          []byte    // only for Source.Output: the name of the job
-	Since, Until int64     // a record must overlap this time; 0 is no limit
-	Distinct     bool      // a page needs only the latest ended hold for each list of locks
-	Pools        bool      // with Distinct: and only if that hold had slots of a single pool
-	Fence        fsm.Fence // only the records with this fence
-	Runs         bool      // only the holds under which a command has run, and the runs that gave up their waits
-	Failed       bool      // only the records whose verdict is failed
-	Outputs      bool      // only the records of the kind Output
-	Whole        bool      // only for Store.Scan: all records of one block, whatever the other conditions say
-	Stale        bool      // do not ask the leader how far the log goes
-	Limit        int       // records in a page; 0 means MaxLimit
+	Job          []byte       // only for Source.Output: the name of the job
+	Since, Until int64        // a record must overlap this time; 0 is no limit
+	Distinct     bool         // a page needs only the latest ended hold for each list of locks
+	Pools        bool         // with Distinct: and only if that hold had slots of a single pool
+	Fence        schema.Fence // only the records with this fence
+	Runs         bool         // only the holds under which a command has run, and the runs that gave up their waits
+	Failed       bool         // only the records whose verdict is failed
+	Outputs      bool         // only the records of the kind Output
+	Whole        bool         // only for Store.Scan: all records of one block, whatever the other conditions say
+	Stale        bool         // do not ask the leader how far the log goes
+	Limit        int          // records in a page; 0 means MaxLimit
 
 	Cursor Cursor
 	After  Position // earlier records are left out
@@ -43,8 +43,8 @@ type Query struct {
 
 // Cursor says where a query goes on. The zero value is its beginning.
 type Cursor struct {
-	Fence  fsm.Fence // the running holds below this fence come next
-	Before Position  // and then the records before this position
+	Fence  schema.Fence // the running holds below this fence come next
+	Before Position     // and then the records before this position
 }
 
 const cursorFormat = "%x.%x.%x.%x"
@@ -137,7 +137,7 @@ func (q *Query) wantsLocks(e encoded) bool {
 	return wanted
 }
 
-func (q *Query) wantsHold(h *fsm.Hold) bool {
+func (q *Query) wantsHold(h *schema.Hold) bool {
 	return slices.ContainsFunc(h.Locks, func(name string) bool { return q.wantsName([]byte(name)) })
 }
 
@@ -150,7 +150,7 @@ func (q *Query) wants(r *Record) bool {
 	if q.Outputs != (r.Kind == Output) || q.Fence != 0 && q.Fence != r.Fence || q.Runs && !r.hasResult() || q.Failed && !r.Failed() {
 		return false
 	}
-	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !fsm.MeansHost(string(q.Host), r.Host) && !fsm.MeansHost(string(q.Host), r.On) {
+	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !schema.MeansHost(string(q.Host), r.Host) && !schema.MeansHost(string(q.Host), r.On) {
 		return false
 	}
 	by := r.By

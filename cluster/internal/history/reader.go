@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -63,11 +64,11 @@ func (r Reader) ended(ctx context.Context, q Query) (p Page, err error) {
 
 // running returns a page of the holds that existed when the query began, the highest fence first.
 func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
-	var holds []*fsm.Hold
+	var holds []*schema.Hold
 	var table *fsm.Snapshot
 	var head Position
-	var last fsm.Moment
-	var sites fsm.Sites
+	var last schema.Moment
+	var sites schema.Sites
 	r.Table(func(m *fsm.Machine) {
 		sites = m.Sites()
 		if head, last = r.Store.head(); q.isForOneLock() {
@@ -134,7 +135,7 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 func presentOf(m *fsm.Machine, lock string) (p Present) {
 	_, p.Slots = m.Slots(lock)
 	p.Stopped = explain.SlotRanges(view.Stopped(m.Pauses(), lock))
-	now := fsm.Moment{Table: m.Now(), Unix: fsm.Millis(time.Now().UnixMilli())}
+	now := schema.Moment{Table: m.Now(), Unix: schema.Millis(time.Now().UnixMilli())}
 	for w := range m.Queue(lock) {
 		p.Waiting, p.LongestWait = p.Waiting+1, max(p.LongestWait, int64(w.Waited(now)))
 	}

@@ -7,14 +7,14 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // Position is the place of a record in the log.
 type Position struct {
-	Epoch uint64 // fsm.Counts.Floor: a restore begins a new log, with a higher epoch
+	Epoch uint64 // schema.Counts.Floor: a restore begins a new log, with a higher epoch
 	Index uint64 // of the log entry
 	Seq   uint64 // among the records of the entry
 }
@@ -57,37 +57,37 @@ type Record struct {
 	Locks        []string
 	Began, Ended int64
 	Waited       int64 // of a hold: before Began
-	Fence        fsm.Fence
-	Mode         fsm.Mode
+	Fence        schema.Fence
+	Mode         schema.Mode
 	Slots        []uint32 // their numbers, in the order of the locks
-	Takes        []uint32 // see fsm.Detail
+	Takes        []uint32 // see schema.Detail
 	Count        uint32   // of the first lock, when the hold ended
 	Reserved     bool
-	Run          bool      // see fsm.Hold.IsRun; earlier releases did not store it
-	Under        fsm.Fence // the reservation whose locks the hold has used
+	Run          bool         // see schema.Hold.IsRun; earlier releases did not store it
+	Under        schema.Fence // the reservation whose locks the hold has used
 	PID          int32
-	Cause        fsm.Cause
-	Exit         fsm.Exit
+	Cause        schema.Cause
+	Exit         schema.Exit
 
 	Owner, Host, Command, Reason, By string
 
-	On string // see fsm.Sites.HostOf
+	On string // see schema.Sites.HostOf
 
 	User      string // may be empty: see UserName
-	Proven    bool   // see fsm.Acquire
-	Job       fsm.Job
-	JobName   string // see fsm.Call
-	Continues bool   // see fsm.Detail
-	Repeats   bool   // see fsm.Detail
-	GaveUp    bool   // of a Wait: see fsm.GiveUp
+	Proven    bool   // see schema.Acquire
+	Job       schema.Job
+	JobName   string // see schema.Call
+	Continues bool   // see schema.Detail
+	Repeats   bool   // see schema.Detail
+	GaveUp    bool   // of a Wait: see schema.GiveUp
 
-	StartedOver bool   // see fsm.Detail
-	Intruder    string // see fsm.Detail
+	StartedOver bool   // see schema.Detail
+	Intruder    string // see schema.Detail
 
-	Key uint64 // of an Output, and of the hold of a proven user if its id is secret: see fsm.Output
+	Key uint64 // of an Output, and of the hold of a proven user if its id is secret: see schema.Output
 }
 
-// UserName is like [fsm.Hold.UserName]. If the owner names an empty user, it returns the whole owner.
+// UserName is like [schema.Hold.UserName]. If the owner names an empty user, it returns the whole owner.
 func (r *Record) UserName() string { return cmp.Or(r.User, ident.UserOf(r.Owner), r.Owner) }
 
 // IsHold reports whether r is a hold, ended or not.
@@ -99,32 +99,32 @@ func (r *Record) SlotsOf(lock string) []uint32 {
 }
 
 // Verdict returns the verdict on an ended hold, or on a wait that has given up.
-func (r *Record) Verdict() fsm.Verdict {
+func (r *Record) Verdict() schema.Verdict {
 	switch {
 	case r.GaveUp:
-		return fsm.VerdictFailed
+		return schema.VerdictFailed
 	case r.Kind != Hold:
-		return fsm.VerdictUnknown
+		return schema.VerdictUnknown
 	}
 	return view.Verdict(r.Job, r.Cause, r.Exit, r.Reserved)
 }
 
-// Failed reports whether the verdict is fsm.VerdictFailed.
-func (r *Record) Failed() bool { return r.Verdict() == fsm.VerdictFailed }
+// Failed reports whether the verdict is schema.VerdictFailed.
+func (r *Record) Failed() bool { return r.Verdict() == schema.VerdictFailed }
 
-// wasSaved is [fsm.Job.Saved] for an ended hold.
+// wasSaved is [schema.Job.Saved] for an ended hold.
 func (r *Record) wasSaved() bool { return r.Kind == Hold && r.Job.Saved(r.Cause, r.Exit) }
 
 // hasResult reports whether the record counts among the runs of a job.
 func (r *Record) hasResult() bool { return r.IsRun() || r.GaveUp }
 
 // isFailedCall reports whether a client has said that its call has failed without a run.
-func (r *Record) isFailedCall() bool { return r.GaveUp && r.Exit != fsm.ExitUnknown }
+func (r *Record) isFailedCall() bool { return r.GaveUp && r.Exit != schema.ExitUnknown }
 
 // isPooled reports whether a hold had only slots or shared locks.
 func (r *Record) isPooled() bool {
 	hasWhole := len(r.Takes) > 0 && slices.Contains(r.Takes, 0)
-	return r.Mode != fsm.Exclusive && !hasWhole
+	return r.Mode != schema.Exclusive && !hasWhole
 }
 
 // IsRun reports whether a command has run under a hold. A named hold without a command counts when it has ended.
@@ -132,7 +132,7 @@ func (r *Record) IsRun() bool {
 	_, known := r.Exit.Status()
 	isEndedJob := r.JobName != "" && r.Kind == Hold
 	hasWork := r.Run || r.Command != "" || known || isEndedJob
-	return r.IsHold() && !r.Reserved && r.Exit != fsm.ExitNotRun && hasWork
+	return r.IsHold() && !r.Reserved && r.Exit != schema.ExitNotRun && hasWork
 }
 
 // A stored record begins with its size in four bytes, its Exit in two, and its Kind in one. The locks
@@ -252,15 +252,15 @@ func (e encoded) decode() (r Record, at Position, err error) {
 		end := len(e) - len(d.rest)
 		return whole[end-size : end]
 	}
-	r.Kind, r.Exit = e.kind(), fsm.Exit(binary.LittleEndian.Uint16(e[exitOffset:]))
+	r.Kind, r.Exit = e.kind(), schema.Exit(binary.LittleEndian.Uint16(e[exitOffset:]))
 	for range d.count() {
 		r.Locks = append(r.Locks, text())
 	}
 	at.Index, at.Seq, r.Ended = d.number(), d.number(), int64(d.number())
 	r.Began, r.Waited = r.Ended-int64(d.number()), int64(d.number())
-	r.Fence, r.Mode, r.PID, r.Cause = fsm.Fence(d.number()), fsm.Mode(d.number()), int32(d.number()), fsm.Cause(d.number())
+	r.Fence, r.Mode, r.PID, r.Cause = schema.Fence(d.number()), schema.Mode(d.number()), int32(d.number()), schema.Cause(d.number())
 	use := d.number()
-	r.Reserved, r.Run, r.Under, r.Count = use == useReserved, use == useRun, fsm.Fence(d.number()), uint32(d.number())
+	r.Reserved, r.Run, r.Under, r.Count = use == useReserved, use == useRun, schema.Fence(d.number()), uint32(d.number())
 	for range d.count() {
 		r.Slots = append(r.Slots, uint32(d.number()))
 	}

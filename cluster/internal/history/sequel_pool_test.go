@@ -5,21 +5,21 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // namedInPool returns the request of a job with checkpoints, which has a lock of its own and a slot of cpu.
-func namedInPool(name, host string) fsm.Acquire {
+func namedInPool(name, host string) schema.Acquire {
 	a := command("ann", name)
 	a.Owner, a.Process.Host, a.Command, a.Block = fmt.Sprintf("%s_%d_ann", host, len(name)), host, "python3", true
-	a.Locks, a.Choice = []string{"cpu", name}, fsm.All
-	a.Amounts = []fsm.Amount{{Take: 1, Count: 4}, {}}
-	a.Job, a.Notice, a.Failover = fsm.Job{Reports: true, Resumes: true}, 1000, 60_000
+	a.Locks, a.Choice = []string{"cpu", name}, schema.All
+	a.Amounts = []schema.Amount{{Take: 1, Count: 4}, {}}
+	a.Job, a.Notice, a.Failover = schema.Job{Reports: true, Resumes: true}, 1000, 60_000
 	return a
 }
 
 // wantMovedTo checks where the job of a run goes on, by the lists of these locks.
-func (s *server) wantMovedTo(fence fsm.Fence, host string, locks ...string) {
+func (s *server) wantMovedTo(fence schema.Fence, host string, locks ...string) {
 	s.t.Helper()
 	for _, lock := range locks {
 		p, err := s.indexReader().Jobs(s.t.Context(), JobQuery{Lock: []byte(lock), Recent: true})
@@ -40,17 +40,17 @@ func (s *server) wantMovedTo(fence fsm.Fence, host string, locks ...string) {
 func (s *server) passTime() {
 	for range 30 {
 		time.Sleep(10 * time.Second)
-		s.do(fsm.Tick{})
+		s.do(schema.Tick{})
 	}
 }
 
 // continueOn lets the job of a silent holder fail over to a host, and restores it there.
-func (s *server) continueOn(name, host string) fsm.Fence {
+func (s *server) continueOn(name, host string) schema.Fence {
 	a := namedInPool(name, host)
 	s.do(a)
 	s.passTime()
 	fence := s.m.Holders(name)[0].Fence
-	s.do(fsm.NoteCheckpoint{Owner: a.Owner, Fence: fence, Turn: 1, Continues: true})
+	s.do(schema.NoteCheckpoint{Owner: a.Owner, Fence: fence, Turn: 1, Continues: true})
 	return fence
 }
 
@@ -64,7 +64,7 @@ func TestPoolTellsItsNamedJobsApart(t *testing.T) {
 			s.wantMovedTo(saved, "h2", "sim", "cpu")
 		}
 		check()
-		s.do(fsm.Release{Fence: next, Exit: fsm.Exited(0)}, fsm.Release{Fence: s.m.Holders("load")[0].Fence, Exit: fsm.Exited(71)})
+		s.do(schema.Release{Fence: next, Exit: schema.Exited(0)}, schema.Release{Fence: s.m.Holders("load")[0].Fence, Exit: schema.Exited(71)})
 		check()
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -18,7 +18,7 @@ type slotTally map[uint32]api.SlotUsage
 
 // add counts guests too, because the jobs under a reservation are the ones that fail.
 func (t slotTally) add(r *Record, lock string) {
-	if r.Kind != Hold || r.Reserved || r.Exit == fsm.ExitNotRun {
+	if r.Kind != Hold || r.Reserved || r.Exit == schema.ExitNotRun {
 		return
 	}
 	for _, n := range r.SlotsOf(lock) {
@@ -35,8 +35,8 @@ func (t slotTally) add(r *Record, lock string) {
 // Only such a failure may be the fault of a device.
 func (r *Record) failedByItself() bool {
 	status, _ := r.Exit.Status()
-	endedByItself := r.Cause == fsm.CauseOwner || r.Cause == fsm.CauseProcessGone
-	return r.Failed() && endedByItself && r.Exit != fsm.Unstarted(status)
+	endedByItself := r.Cause == schema.CauseOwner || r.Cause == schema.CauseProcessGone
+	return r.Failed() && endedByItself && r.Exit != schema.Unstarted(status)
 }
 
 // finish returns BySlot and MoreSlots of an api.Usage. For stopped, see Present.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -53,13 +53,13 @@ type Store struct {
 	stored []*block   // sorted by To, like queued
 	queued []*block
 	open   *block
-	now    fsm.Moment // of the last entry
-	opened int64      // the time of the first record in open
-	dirty  time.Time  // since when open has unwritten records, or zero
-	err    error      // why records do not reach the disk
+	now    schema.Moment // of the last entry
+	opened int64         // the time of the first record in open
+	dirty  time.Time     // since when open has unwritten records, or zero
+	err    error         // why records do not reach the disk
 
-	lacksExit    map[fsm.Fence]lateExit // runs in open
-	lateExits    []fsm.Release          // the index may have read their records before they came
+	lacksExit    map[schema.Fence]lateExit // runs in open
+	lateExits    []schema.Release          // the index may have read their records before they came
 	waits, holds Histogram
 }
 
@@ -67,7 +67,7 @@ type Store struct {
 func New(c Config) *Store {
 	now := time.Now().UnixMilli()
 	return &Store{
-		cfg: c, started: now, open: newBlock(origin, now), lacksExit: map[fsm.Fence]lateExit{},
+		cfg: c, started: now, open: newBlock(origin, now), lacksExit: map[schema.Fence]lateExit{},
 		loaded: make(chan struct{}), flushes: make(chan chan struct{}), stop: make(chan struct{}), stopped: make(chan struct{}),
 		scans: make(chan struct{}, maxScans), jobs: newIndex(), adoptions: make(chan adoption),
 	}
@@ -118,7 +118,7 @@ func (s *Store) Err() error {
 }
 
 // head returns the position after the last applied entry, and the time of that entry.
-func (s *Store) head() (Position, fsm.Moment) {
+func (s *Store) head() (Position, schema.Moment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open.To, s.now

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -102,7 +102,7 @@ func (t *tally) add(r *Record) {
 
 func (t *tally) addHold(r *Record) {
 	t.moveTo(r.Ended, true)
-	if r.Mode == fsm.Exclusive { // an overlap could only come from the clocks of two leaders
+	if r.Mode == schema.Exclusive { // an overlap could only come from the clocks of two leaders
 		t.open, t.level = t.open[:0], 0
 	}
 	if t.Slots == 0 && len(r.Locks) == 1 {
@@ -110,7 +110,7 @@ func (t *tally) addHold(r *Record) {
 	}
 	lock := transport.FromUTF8(t.Lock)
 	slots := max(len(r.SlotsOf(lock)), 1)
-	if r.Mode == fsm.Exclusive && slots == 1 && r.Locks[0] == lock { // a pool may be too large for numbers
+	if r.Mode == schema.Exclusive && slots == 1 && r.Locks[0] == lock { // a pool may be too large for numbers
 		slots = max(slots, int(r.Count))
 	}
 	heap.Push(&t.open, openHold{r.Began, slots})

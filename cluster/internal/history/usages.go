@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -19,7 +19,7 @@ const maxUsages = 10_000
 var ErrTooManyLocks = fmt.Errorf("more than %d locks have this prefix: give a longer prefix, or a shorter period", maxUsages)
 
 // PresentIn returns the counts and the waiters of the locks that have any.
-func PresentIn(table fsm.Table) map[string]Present {
+func PresentIn(table schema.Table) map[string]Present {
 	present := queuesOf(table.Waits, table.Now)
 	for _, pool := range view.Pools(table) {
 		name := transport.FromUTF8(pool.Lock)

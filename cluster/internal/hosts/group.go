@@ -9,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -16,17 +17,17 @@ import (
 // Group is one boot of a host: a node's record with the origins that the node watches, or a single
 // origin that no known node watches.
 type Group struct {
-	Record  fsm.Host
-	Tallies []fsm.Tally
+	Record  schema.Host
+	Tallies []schema.Tally
 }
 
 // Groups assigns each origin to a group. The result is sorted by the records' origins.
-func Groups(records fsm.Hosts, tallies []fsm.Tally) []*Group {
-	return GroupsBy(records, tallies, func(r *fsm.Host) bool { return r.State == fsm.HostConnected })
+func Groups(records schema.Hosts, tallies []schema.Tally) []*Group {
+	return GroupsBy(records, tallies, func(r *schema.Host) bool { return r.State == schema.HostConnected })
 }
 
 // GroupsBy is Groups for a leader, which knows better than the records which nodes are connected.
-func GroupsBy(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) bool) (all []*Group) {
+func GroupsBy(records schema.Hosts, tallies []schema.Tally, connected func(*schema.Host) bool) (all []*Group) {
 	byKey := make(map[string][]*Group, 2*len(records)) // a boot and a name for each
 	for _, r := range records {
 		if r.Node {
@@ -38,10 +39,10 @@ func GroupsBy(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) 
 		}
 	}
 	for _, u := range tallies {
-		q := fsm.Process{Host: u.Host, Boot: u.Boot, PID: 1}
+		q := schema.Process{Host: u.Host, Boot: u.Boot, PID: 1}
 		g := bestWatcher(byKey[liveness.KeyOf(q)], q, connected)
 		if g == nil {
-			g = &Group{Record: fsm.Host{Origin: u.Origin}}
+			g = &Group{Record: schema.Host{Origin: u.Origin}}
 			if r := records.Find(u.Origin); r != nil {
 				g.Record = *r
 			}
@@ -54,7 +55,7 @@ func GroupsBy(records fsm.Hosts, tallies []fsm.Tally, connected func(*fsm.Host) 
 }
 
 // bestWatcher prefers a connected node, and then a node with the host name of q.
-func bestWatcher(nodes []*Group, q fsm.Process, connected func(*fsm.Host) bool) (best *Group) {
+func bestWatcher(nodes []*Group, q schema.Process, connected func(*schema.Host) bool) (best *Group) {
 	bestRank := -1
 	for _, g := range nodes {
 		rank, place := 0, g.place()
@@ -85,16 +86,16 @@ func (g *Group) FullName() string {
 
 // Named reports whether a typed name means the group's host, or one of its containers.
 func (g *Group) Named(name string) bool {
-	return g.IsHost(name) || slices.ContainsFunc(g.Tallies, func(u fsm.Tally) bool { return fsm.MeansHost(name, u.Host) })
+	return g.IsHost(name) || slices.ContainsFunc(g.Tallies, func(u schema.Tally) bool { return schema.MeansHost(name, u.Host) })
 }
 
 // IsHost reports whether a typed name means the group's host itself.
 func (g *Group) IsHost(name string) bool {
-	return name == g.Record.Host || fsm.MeansHost(name, g.FullName())
+	return name == g.Record.Host || schema.MeansHost(name, g.FullName())
 }
 
 // Origins returns the group's origins that have claims.
-func (g *Group) Origins() (list []fsm.Origin) {
+func (g *Group) Origins() (list []schema.Origin) {
 	for _, u := range g.Tallies {
 		list = append(list, u.Origin)
 	}
@@ -102,7 +103,7 @@ func (g *Group) Origins() (list []fsm.Origin) {
 }
 
 // Total adds up the tallies.
-func (g *Group) Total() (sum fsm.Tally) {
+func (g *Group) Total() (sum schema.Tally) {
 	for _, u := range g.Tallies {
 		sum.Holds, sum.Waits, sum.Attended = sum.Holds+u.Holds, sum.Waits+u.Waits, sum.Attended+u.Attended
 		sum.SelfFreeing, sum.Overdue = sum.SelfFreeing+u.SelfFreeing, sum.Overdue+u.Overdue
@@ -115,17 +116,17 @@ func (g *Group) Total() (sum fsm.Tally) {
 func (g *Group) ShortBoot() string { return transport.ToUTF8(ident.ParseBoot(g.Record.Boot).Short()) }
 
 // Describe converts the group for the HTTP API.
-func (g *Group) Describe(records fsm.Hosts) api.Host {
+func (g *Group) Describe(records schema.Hosts) api.Host {
 	r, sum := &g.Record, g.Total()
 	d := api.Host{
 		Name: transport.ToUTF8(g.FullName()), Boot: g.ShortBoot(), State: r.State.String(), Heard: int64(r.Heard),
 		Holds: sum.Holds, SelfFreeing: sum.SelfFreeing, Overdue: sum.Overdue, Waiters: sum.Waits, Note: r.Note,
 	}
-	if !r.Node && r.State == fsm.HostConnected {
+	if !r.Node && r.State == schema.HostConnected {
 		d.State = api.HostNoNode
 	}
 	for _, u := range g.Tallies {
-		if own := records.Find(u.Origin); own != nil && own.State == fsm.HostUnwatched {
+		if own := records.Find(u.Origin); own != nil && own.State == schema.HostUnwatched {
 			d.Unwatched += u.Bound
 		}
 	}
@@ -133,9 +134,11 @@ func (g *Group) Describe(records fsm.Hosts) api.Host {
 }
 
 // List describes all hosts, with the given tallies. Of the claims, t needs only the holds of silent hosts.
-func List(t fsm.Table, tallies []fsm.Tally) []api.Host { return list(t.Hosts, tallies, LeftIn(t)) }
+func List(t schema.Table, tallies []schema.Tally) []api.Host {
+	return list(t.Hosts, tallies, LeftIn(t))
+}
 
-func list(records fsm.Hosts, tallies []fsm.Tally, left Left) []api.Host {
+func list(records schema.Hosts, tallies []schema.Tally, left Left) []api.Host {
 	all := []api.Host{}
 	for _, g := range Groups(records, tallies) {
 		d := g.Describe(records)
@@ -147,16 +150,16 @@ func list(records fsm.Hosts, tallies []fsm.Tally, left Left) []api.Host {
 
 // InDoubt describes the hosts that have silent or unwatched holds.
 func InDoubt(view func(func(*fsm.Machine))) []api.Host {
-	var records fsm.Hosts
-	var tallies []fsm.Tally
+	var records schema.Hosts
+	var tallies []schema.Tally
 	left := Left{}
 	view(func(m *fsm.Machine) {
-		if slices.ContainsFunc(m.Hosts(), func(r *fsm.Host) bool { return r.State >= fsm.HostUnwatched }) {
+		if slices.ContainsFunc(m.Hosts(), func(r *schema.Host) bool { return r.State >= schema.HostUnwatched }) {
 			records = m.Hosts()
-			tallies = slices.DeleteFunc(m.Origins(), func(u fsm.Tally) bool { return hasHungUp(m, u) })
-			now := m.NowAt(fsm.Millis(time.Now().UnixMilli()))
+			tallies = slices.DeleteFunc(m.Origins(), func(u schema.Tally) bool { return hasHungUp(m, u) })
+			now := m.NowAt(schema.Millis(time.Now().UnixMilli()))
 			for _, u := range tallies {
-				if r := records.Find(u.Origin); r != nil && r.State == fsm.HostSilent && u.SelfFreeing == u.Holds {
+				if r := records.Find(u.Origin); r != nil && r.State == schema.HostSilent && u.SelfFreeing == u.Holds {
 					left.add(records, m.HoldsFrom(u.Origin), now)
 				}
 			}
@@ -167,11 +170,11 @@ func InDoubt(view func(func(*fsm.Machine))) []api.Host {
 	})
 }
 
-// hasHungUp reports whether an origin is silent, and all its holds are about to end by a [fsm.HangUp]. A host without
+// hasHungUp reports whether an origin is silent, and all its holds are about to end by a [schema.HangUp]. A host without
 // a node falls silent whenever its last program ends.
-func hasHungUp(m *fsm.Machine, u fsm.Tally) bool {
+func hasHungUp(m *fsm.Machine, u schema.Tally) bool {
 	r := m.Hosts().Find(u.Origin)
-	if r == nil || r.State != fsm.HostSilent || u.Bound > 0 {
+	if r == nil || r.State != schema.HostSilent || u.Bound > 0 {
 		return false
 	}
 	for h := range m.HoldsFrom(u.Origin) {

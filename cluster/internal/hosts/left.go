@@ -4,22 +4,22 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Left has for each origin of a silent host the time until the last of its holds comes free by itself.
-type Left map[fsm.Origin]fsm.Millis
+type Left map[schema.Origin]schema.Millis
 
 // LeftIn returns the times for a copy of the table.
-func LeftIn(t fsm.Table) Left {
+func LeftIn(t schema.Table) Left {
 	left := Left{}
 	left.add(t.Hosts, slices.Values(t.Holds), t.Now)
 	return left
 }
 
-func (left Left) add(records fsm.Hosts, holds iter.Seq[*fsm.Hold], now fsm.Millis) {
+func (left Left) add(records schema.Hosts, holds iter.Seq[*schema.Hold], now schema.Millis) {
 	for h := range holds {
-		if r := records.Doubt(h); r != nil && r.State == fsm.HostSilent {
+		if r := records.Doubt(h); r != nil && r.State == schema.HostSilent {
 			o := h.Process.Origin()
 			left[o] = max(left[o], h.SilenceLeft(now))
 		}

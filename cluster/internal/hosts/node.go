@@ -5,25 +5,25 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Node is a node that watches processes, as a server sees it.
 type Node struct {
 	Host         string
 	Place        liveness.Place
-	Computer     fsm.Computer
+	Computer     schema.Computer
 	Since, Heard time.Time // the start of its connection, and its last message
 	Left         bool      // the connection has ended
 	Leads        bool
 }
 
 // Origin returns the host and the boot of the node.
-func (n *Node) Origin() fsm.Origin { return fsm.Origin{Host: n.Host, Boot: n.Place.Boot} }
+func (n *Node) Origin() schema.Origin { return schema.Origin{Host: n.Host, Boot: n.Place.Boot} }
 
 // Record describes the node for the table.
-func (n *Node) Record() *fsm.Host {
-	r := &fsm.Host{Origin: n.Origin(), Node: true, Below: n.Place.Below, Computer: n.Computer}
+func (n *Node) Record() *schema.Host {
+	r := &schema.Host{Origin: n.Origin(), Node: true, Below: n.Place.Below, Computer: n.Computer}
 	for _, name := range n.Place.Hosts {
 		if name != n.Host {
 			r.Alias = name

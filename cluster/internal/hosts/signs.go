@@ -3,13 +3,13 @@ package hosts
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Sought describes a host that the leader does not hear.
 type Sought struct {
-	Origins []fsm.Origin `json:"origins"`
-	Fences  []fsm.Fence  `json:"fences"` // some of its holds
+	Origins []schema.Origin `json:"origins"`
+	Fences  []schema.Fence  `json:"fences"` // some of its holds
 }
 
 // Voice is a kind of program that shows a host to be alive.

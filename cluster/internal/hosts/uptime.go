@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // The table keeps a departure as a record of its own, with one of these marks after the boot. Such a record
@@ -22,7 +22,7 @@ const assumedDown = 10 * time.Minute
 
 // Uptime describes one boot of a host, or the life of a container.
 type Uptime struct {
-	fsm.Origin
+	schema.Origin
 	Alias, IP string
 	Over      bool      // all its processes have ended
 	Nodeless  bool      // only clients have named it; implies Over
@@ -36,7 +36,7 @@ func UptimeOf(n Node) Uptime {
 }
 
 // Uptimes returns what the table's records say. Of two entries with one origin, the later one counts.
-func Uptimes(records fsm.Hosts) (list []Uptime) {
+func Uptimes(records schema.Hosts) (list []Uptime) {
 	for _, r := range records {
 		if u, departed := UptimeIn(r); departed || r.Node {
 			list = append(list, u)
@@ -46,9 +46,9 @@ func Uptimes(records fsm.Hosts) (list []Uptime) {
 }
 
 // UptimeIn reads a record, and reports whether it is that of a departure.
-func UptimeIn(r *fsm.Host) (u Uptime, departed bool) {
+func UptimeIn(r *schema.Host) (u Uptime, departed bool) {
 	u = Uptime{Origin: r.Origin, Alias: r.Alias, IP: r.Computer.IP, Since: time.UnixMilli(int64(r.Heard))}
-	if r.Node || r.State != fsm.HostConnected {
+	if r.Node || r.State != schema.HostConnected {
 		return u, false
 	}
 	for _, mark := range []string{markLeft, markOver, markNodeless} {
@@ -61,7 +61,7 @@ func UptimeIn(r *fsm.Host) (u Uptime, departed bool) {
 }
 
 // DepartureRecord returns the record that says since when a boot's node has been away, or the boot has been over.
-func DepartureRecord(r fsm.Host, over bool, at time.Time) fsm.Host {
+func DepartureRecord(r schema.Host, over bool, at time.Time) schema.Host {
 	switch {
 	case !r.Node:
 		r.Boot += markNodeless
@@ -70,7 +70,7 @@ func DepartureRecord(r fsm.Host, over bool, at time.Time) fsm.Host {
 	default:
 		r.Boot += markLeft
 	}
-	r.Node, r.State, r.Note, r.Heard = false, fsm.HostConnected, "", fsm.Millis(at.UnixMilli())
+	r.Node, r.State, r.Note, r.Heard = false, schema.HostConnected, "", schema.Millis(at.UnixMilli())
 	return r
 }
 
@@ -81,4 +81,6 @@ func (u Uptime) DownAt(now time.Time) bool { return u.Over && now.Sub(u.Since).A
 func (u Uptime) StillDown() bool { return u.DownAt(time.Now()) }
 
 // ShortBoot returns the value for lockctl forget --boot.
-func (u Uptime) ShortBoot() string { return (&Group{Record: fsm.Host{Origin: u.Origin}}).ShortBoot() }
+func (u Uptime) ShortBoot() string {
+	return (&Group{Record: schema.Host{Origin: u.Origin}}).ShortBoot()
+}

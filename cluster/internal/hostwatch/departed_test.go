@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // wantOver checks which boots the table knows, and whether they are over.
@@ -24,7 +24,7 @@ func (s *site) wantOver(want string) {
 }
 
 func TestBootIsOverOnlyOnEvidence(t *testing.T) {
-	computer := fsm.Computer{System: "s", Cards: "c", IP: "192.0.2.1"}
+	computer := schema.Computer{System: "s", Cards: "c", IP: "192.0.2.1"}
 	silent := func(s *site) {
 		s.boot("n", "1", computer)
 		delete(s.nodes, "1")
@@ -54,7 +54,7 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 	})
 	scene(t, "clone", func(s *site) {
 		silent(s)
-		s.boot("n", "2", fsm.Computer{System: "s", Cards: "d", IP: "192.0.2.2"}, "1")
+		s.boot("n", "2", schema.Computer{System: "s", Cards: "d", IP: "192.0.2.2"}, "1")
 		s.forget(api.ForgetRequest{Host: "n"}, "still answers")
 		s.wantOver("1:false 2:false")
 		s.forget(api.ForgetRequest{Host: "n", Boot: "1"}, "<nil>")
@@ -73,7 +73,7 @@ func TestBootIsOverOnlyOnEvidence(t *testing.T) {
 	}
 	scene(t, "a client cannot forge a mark", func(s *site) {
 		silent(s)
-		s.take("a", "n", hosts.DepartureRecord(fsm.Host{Origin: fsm.Origin{Boot: "1"}, Node: true}, true, time.Now()).Boot)
+		s.take("a", "n", hosts.DepartureRecord(schema.Host{Origin: schema.Origin{Boot: "1"}, Node: true}, true, time.Now()).Boot)
 		s.pass(20)
 		s.wantOver("1:false")
 	})

@@ -4,19 +4,19 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 )
 
 func TestTiesShowWhatKeepsAHold(t *testing.T) {
 	open := evidence.TieReport{Sight: tie.Sight{Open: tie.Whole}, Holder: tie.Holder{Connected: true}}
 	scene(t, "a child", func(s *site) {
-		s.ties = map[fsm.Fence]evidence.TieReport{1: open}
+		s.ties = map[schema.Fence]evidence.TieReport{1: open}
 		s.take("a", "desk", "1")
 		s.pass(10)
 		s.want("a")
 		for _, connected := range []bool{false, true} {
-			s.ties = map[fsm.Fence]evidence.TieReport{1: {Sight: open.Sight, Holder: tie.Holder{Connected: connected}}}
+			s.ties = map[schema.Fence]evidence.TieReport{1: {Sight: open.Sight, Holder: tie.Holder{Connected: connected}}}
 			s.pass(10)
 			if got := s.m.Hold(1).KeptForChild(); got == connected {
 				s.Errorf("with a connection: %v, the hold is kept for a child: %v", connected, got)
@@ -41,8 +41,8 @@ func TestTheEndOfADeputyOnlyStrands(t *testing.T) {
 	} {
 		scene(t, name, func(s *site) {
 			s.take("a", "desk", "1")
-			s.apply(fsm.NoteOutside{Owner: "desk1", Fence: 1, Turn: 1, Text: c.work})
-			s.ties = map[fsm.Fence]evidence.TieReport{1: c.report}
+			s.apply(schema.NoteOutside{Owner: "desk1", Fence: 1, Turn: 1, Text: c.work})
+			s.ties = map[schema.Fence]evidence.TieReport{1: c.report}
 			s.pass(10)
 			if h := s.m.Hold(1); h == nil || h.Stranded() != c.stranded || h.KeptForChild() {
 				s.Errorf("got the hold %+v, want one that is stranded: %v", h, c.stranded)

@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -27,17 +28,17 @@ type Config struct {
 	Log  hclog.Logger
 	View func(func(*fsm.Machine))
 	Step func(evidence.Event) evidence.Output
-	Do   func(context.Context, fsm.Command) (fsm.Result, error)
+	Do   func(context.Context, schema.Command) (schema.Result, error)
 	// Confirm returns nil if a quorum still follows this leader.
 	Confirm func(context.Context) error
 	// Nodes returns the connected nodes, and those that have just left.
 	Nodes  func() []hosts.Node
-	Polled func(fsm.Origin) evidence.Poll
+	Polled func(schema.Origin) evidence.Poll
 	// Holders returns how long ago each connected holder last spoke to its node. The error says that a
 	// node has not answered.
-	Holders func(context.Context, []*fsm.Hold) (map[fsm.Fence]time.Duration, error)
+	Holders func(context.Context, []*schema.Hold) (map[schema.Fence]time.Duration, error)
 	// Ties returns what the nodes know of the programs of some holds.
-	Ties func(context.Context, []*fsm.Hold) map[fsm.Fence]evidence.TieReport
+	Ties func(context.Context, []*schema.Hold) map[schema.Fence]evidence.TieReport
 	// Signs asks all servers about some hosts. The error says that a connected server has not answered.
 	Signs func(context.Context, []hosts.Sought) ([]hosts.Sign, error)
 	// SwitchOff is hosts.PowerOff.Run.
@@ -90,7 +91,7 @@ func (w *Watch) round(ctx context.Context) error {
 		w.Log.Warn("a host with holds is silent: see lockctl hosts", "host", transport.Excerpt(g.Record.Host), "holds", g.Total().Holds)
 	}
 	var ties evidence.Output
-	for some := range slices.Chunk(out.Tied, fsm.MaxNamed) {
+	for some := range slices.Chunk(out.Tied, schema.MaxNamed) {
 		seen := w.Step(evidence.TiesSeen{Holds: some, Reports: w.Ties(ctx, some)})
 		ties.Batch = append(ties.Batch, seen.Batch...)
 	}
@@ -133,24 +134,24 @@ func (w *Watch) Propose(ctx context.Context, out evidence.Output) error {
 }
 
 // do is Config.Do with an error for a refusal.
-func (w *Watch) do(ctx context.Context, c fsm.Command) error {
-	err := fsm.Validate(c)
+func (w *Watch) do(ctx context.Context, c schema.Command) error {
+	err := schema.Validate(c)
 	if err != nil {
 		return err // no server could decode the entry
 	}
 	res, err := w.Do(ctx, c)
-	if err == nil && res.Code == fsm.Refused {
+	if err == nil && res.Code == schema.Refused {
 		err = errors.New(res.Reason)
 	}
 	return err
 }
 
 // Spared returns those of the fences that must outlast the reported death of their process: see [evidence.DeathReported].
-func (w *Watch) Spared(ctx context.Context, fences []fsm.Fence, byNode bool) []fsm.Fence {
-	var holds []*fsm.Hold
+func (w *Watch) Spared(ctx context.Context, fences []schema.Fence, byNode bool) []schema.Fence {
+	var holds []*schema.Hold
 	w.View(func(m *fsm.Machine) {
 		for _, f := range fences {
-			if h := m.Hold(f); h != nil && h.ID != (fsm.RequestID{}) { // only a request with an id can have ties
+			if h := m.Hold(f); h != nil && h.ID != (schema.RequestID{}) { // only a request with an id can have ties
 				holds = append(holds, h)
 			}
 		}
@@ -166,13 +167,13 @@ func (w *Watch) Spared(ctx context.Context, fences []fsm.Fence, byNode bool) []f
 	return out.Spared
 }
 
-func (w *Watch) lastFence() (f fsm.Fence) {
+func (w *Watch) lastFence() (f schema.Fence) {
 	w.View(func(m *fsm.Machine) { f = m.Counts().Fence })
 	return f
 }
 
 // Forget ends the claims of a host that is down, and returns them. For its errors, see [evidence.Forget].
-// A returned hold with an Ending is still in the table: see fsm.Forget.Wait.
+// A returned hold with an Ending is still in the table: see schema.Forget.Wait.
 func (w *Watch) Forget(ctx context.Context, req api.ForgetRequest, by string, asked time.Time) (ended evidence.Forgotten, err error) {
 	err = w.locked(ctx, func() (err error) {
 		ended, err = w.forget(ctx, evidence.Forget{Request: req, By: by, Asked: asked})

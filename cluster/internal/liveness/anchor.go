@@ -3,7 +3,7 @@ package liveness
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // An anchor is a client connection that a process and all its descendants inherit. The connection
@@ -21,7 +21,7 @@ type anchor struct {
 // Anchor adds an anchor to a hold. The hold then outlasts its process, until the caller calls the
 // returned function "lift". When the hold ends, the Watch calls the function "over". That call may
 // come from any goroutine, and even before Anchor returns.
-func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
+func (l *Watch) Anchor(fence schema.Fence, over func()) (lift func()) {
 	a := &anchor{over: over}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,25 +37,25 @@ func (l *Watch) Anchor(fence fsm.Fence, over func()) (lift func()) {
 
 // noteAnchorless is for a hold whose holder takes anchors. Until an anchor has reached this node, the end of the
 // hold's process says nothing about the rest of its job. The report of that end then leaves time to move the hold.
-func (l *Watch) noteAnchorless(f fsm.Fence) {
+func (l *Watch) noteAnchorless(f schema.Fence) {
 	if l.fences[f] == nil && l.anchors[f] == nil {
 		l.anchorless[f] = true
 	}
 }
 
 // LacksAnchor reports whether this node has never had the announced anchor of one of the holds.
-func (l *Watch) LacksAnchor(fences []fsm.Fence) bool {
+func (l *Watch) LacksAnchor(fences []schema.Fence) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lacksAnchor(fences)
 }
 
-func (l *Watch) lacksAnchor(fences []fsm.Fence) bool {
-	return slices.ContainsFunc(fences, func(f fsm.Fence) bool { return l.anchorless[f] })
+func (l *Watch) lacksAnchor(fences []schema.Fence) bool {
+	return slices.ContainsFunc(fences, func(f schema.Fence) bool { return l.anchorless[f] })
 }
 
 // Over tells the Watch that a hold has ended.
-func (l *Watch) Over(f fsm.Fence) {
+func (l *Watch) Over(f schema.Fence) {
 	l.mu.Lock()
 	defer l.unlock()
 	l.endFence(f)
@@ -64,7 +64,7 @@ func (l *Watch) Over(f fsm.Fence) {
 // removeAnchor removes an anchor from a hold. When the last anchor is removed, the hold ends
 // with its process, as it did before it had an anchor. If the process has already ended, the
 // hold ends now.
-func (l *Watch) removeAnchor(f fsm.Fence, a *anchor) {
+func (l *Watch) removeAnchor(f schema.Fence, a *anchor) {
 	l.mu.Lock()
 	defer l.unlock()
 	set := l.anchors[f]
@@ -82,7 +82,7 @@ func (l *Watch) removeAnchor(f fsm.Fence, a *anchor) {
 }
 
 // endFence forgets a hold that has ended. The callbacks of its anchors run later, in l.unlock.
-func (l *Watch) endFence(f fsm.Fence) {
+func (l *Watch) endFence(f schema.Fence) {
 	delete(l.anchorDue, f)
 	delete(l.anchorless, f)
 	l.dropFence(f)
@@ -103,7 +103,7 @@ func (l *Watch) unlock() {
 }
 
 // Anchored returns those of the fences that have an anchor at this node.
-func (l *Watch) Anchored(fences []fsm.Fence) (list []fsm.Fence) {
+func (l *Watch) Anchored(fences []schema.Fence) (list []schema.Fence) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, f := range fences {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -22,7 +22,7 @@ const (
 // words. A line is "" if its process has ended, or is from another pid namespace or another boot
 // (see [Place.Counts]). Lines after the first maxCommands are "", too. For the shepherd of a
 // lockersh, the line is that of its command.
-func (p Place) Commands(list []fsm.Process) []string {
+func (p Place) Commands(list []schema.Process) []string {
 	lines := make([]string, len(list))
 	for i, q := range list[:min(len(list), maxCommands)] {
 		if !p.Counts(q) {
@@ -62,7 +62,7 @@ type CommandReader struct {
 }
 
 // Read returns the command lines, or empty lines if that takes longer than limit.
-func (r *CommandReader) Read(p Place, list []fsm.Process, limit time.Duration) []string {
+func (r *CommandReader) Read(p Place, list []schema.Process, limit time.Duration) []string {
 	r.once.Do(func() { r.busy = make(chan struct{}, 1) })
 	timeout := time.NewTimer(limit)
 	defer timeout.Stop()

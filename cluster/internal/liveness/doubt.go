@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -44,7 +44,7 @@ func (l *Watch) setDoubt(w *watchedProcess, reason error) {
 	w.doubt = ""
 	if reason != nil {
 		text := fmt.Sprintf("node %s cannot tell whether process %d lives: %v", l.Node, w.process.PID, reason)
-		w.doubt = text[:min(len(text), fsm.MaxKeptBy)]
+		w.doubt = text[:min(len(text), schema.MaxKeptBy)]
 	}
 	l.tellDoubt(w)
 }
@@ -76,13 +76,13 @@ func (l *Watch) tellDoubt(w *watchedProcess) {
 
 // nextDoubt returns the command for a hold of w about which the table is wrong. The command counts as told from
 // now on, so that an event which clears the table's text while the command is under way also clears l.told.
-func (l *Watch) nextDoubt(w *watchedProcess) (c fsm.Unsure, ok bool) {
+func (l *Watch) nextDoubt(w *watchedProcess) (c schema.Unsure, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for f := range w.fences {
 		if !w.dead && l.told[f] != w.doubt {
 			l.noteTold(f, w.doubt)
-			return fsm.Unsure{Fence: f, Process: w.process, Text: w.doubt}, true
+			return schema.Unsure{Fence: f, Process: w.process, Text: w.doubt}, true
 		}
 	}
 	w.telling = false
@@ -105,7 +105,7 @@ func (l *Watch) ReviewDoubts(list []Hold) {
 const unknownDoubt = "?"
 
 // retell notes that the table's text for a hold is not known.
-func (l *Watch) retell(f fsm.Fence) {
+func (l *Watch) retell(f schema.Fence) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.fences[f] != nil {
@@ -113,7 +113,7 @@ func (l *Watch) retell(f fsm.Fence) {
 	}
 }
 
-func (l *Watch) noteTold(f fsm.Fence, text string) {
+func (l *Watch) noteTold(f schema.Fence, text string) {
 	if text == "" {
 		delete(l.told, f)
 	} else {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -30,10 +30,10 @@ func (hiding) Doubt(p pidprobe.Process) error {
 func TestTheTableHasTheDoubtsOfANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		table, refusals := map[fsm.Fence]string{4: "a doubt from before the node's restart"}, 3
+		table, refusals := map[schema.Fence]string{4: "a doubt from before the node's restart"}, 3
 		w := New(Config{
 			Log: hclog.NewNullLogger(), Node: "n1", Boot: "boot/" + ident.HostNamespace, Context: t.Context(), Run: func(f func()) { go f() },
-			Unsure: func(_ context.Context, c fsm.Unsure) error {
+			Unsure: func(_ context.Context, c schema.Unsure) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if refusals--; refusals >= 0 {
@@ -54,16 +54,16 @@ func TestTheTableHasTheDoubtsOfANode(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			for i, want := range doubted {
-				if text := table[fsm.Fence(i+1)]; (text != "") != want || want && !strings.HasPrefix(text, "node n1 cannot tell") {
+				if text := table[schema.Fence(i+1)]; (text != "") != want || want && !strings.HasPrefix(text, "node n1 cannot tell") {
 					t.Errorf("%s: hold %d has the doubt %q", when, i+1, text)
 				}
 			}
 		}
-		here := func(pid int32) fsm.Process { return fsm.Process{Host: "here", PID: pid, Start: 3} }
-		pod := fsm.Process{Host: "pod", PID: 7, Start: 3, Boot: "boot/77"}
-		w.Note([]fsm.Event{
-			{Kind: fsm.EventGranted, Fence: 1, Process: pod, Autounlock: true},
-			{Kind: fsm.EventGranted, Fence: 2, Process: here(9), Autounlock: true}, // it has only just asked
+		here := func(pid int32) schema.Process { return schema.Process{Host: "here", PID: pid, Start: 3} }
+		pod := schema.Process{Host: "pod", PID: 7, Start: 3, Boot: "boot/77"}
+		w.Note([]schema.Event{
+			{Kind: schema.EventGranted, Fence: 1, Process: pod, Autounlock: true},
+			{Kind: schema.EventGranted, Fence: 2, Process: here(9), Autounlock: true}, // it has only just asked
 		})
 		w.Adopt([]Hold{{Process: here(11), Fence: 3}, {Process: here(12), Fence: 4, Unsure: table[4]}}, nil, nil)
 		expect("at first", true, false, true, false)
@@ -71,7 +71,7 @@ func TestTheTableHasTheDoubtsOfANode(t *testing.T) {
 		mu.Lock()
 		delete(table, 1)
 		mu.Unlock()
-		w.Note([]fsm.Event{{Kind: fsm.EventRenewed, Fence: 1, Process: pod, Autounlock: true}})
+		w.Note([]schema.Event{{Kind: schema.EventRenewed, Fence: 1, Process: pod, Autounlock: true}})
 		expect("after a repeated request", true)
 
 		c.mu.Lock()

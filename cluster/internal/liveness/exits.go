@@ -3,12 +3,12 @@ package liveness
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// This file tells the cluster how the process of a named job has ended: see [fsm.NoteExit].
+// This file tells the cluster how the process of a named job has ended: see [schema.NoteExit].
 
 const (
 	// reapPatience is how long the report of such a process waits for its parent to reap it.
@@ -44,7 +44,7 @@ func (e doubtedExit) Outcome(patience time.Duration) pidfd.Outcome {
 }
 
 // watchExit prepares the note for a hold. If its process has yet to be found, rewatchExits does so. Both need l.mu.
-func (l *Watch) watchExit(f fsm.Fence) {
+func (l *Watch) watchExit(f schema.Fence) {
 	procs, tells := l.procs.(exitWatcher)
 	w := l.fences[f]
 	switch {
@@ -69,7 +69,7 @@ func (l *Watch) rewatchExits(w *watchedProcess) {
 }
 
 // closeExit needs l.mu.
-func (l *Watch) closeExit(f fsm.Fence) {
+func (l *Watch) closeExit(f schema.Fence) {
 	exit := l.takeExit(f)
 	if exit != nil {
 		exit.Close()
@@ -77,14 +77,14 @@ func (l *Watch) closeExit(f fsm.Fence) {
 }
 
 // takeExit makes the caller responsible for the Exit of a hold, which may be nil. It needs l.mu.
-func (l *Watch) takeExit(f fsm.Fence) Exit {
+func (l *Watch) takeExit(f schema.Fence) Exit {
 	exit := l.exits[f]
 	delete(l.exits, f)
 	return exit
 }
 
 // exitNotes returns the notes that must reach the table before the report of these holds. It returns each note once.
-func (l *Watch) exitNotes(fences []fsm.Fence) (notes []fsm.NoteExit) {
+func (l *Watch) exitNotes(fences []schema.Fence) (notes []schema.NoteExit) {
 	deadline := time.Now().Add(reapPatience)
 	for _, f := range fences {
 		l.mu.Lock()
@@ -96,14 +96,14 @@ func (l *Watch) exitNotes(fences []fsm.Fence) (notes []fsm.NoteExit) {
 		outcome := exit.Outcome(time.Until(deadline))
 		exit.Close()
 		if outcome != pidfd.Unknown {
-			notes = append(notes, fsm.NoteExit{Fence: f, Died: outcome == pidfd.Unclean})
+			notes = append(notes, schema.NoteExit{Fence: f, Died: outcome == pidfd.Unclean})
 		}
 	}
 	return notes
 }
 
 // sendNotes returns the notes that the cluster has not answered.
-func (l *Watch) sendNotes(notes []fsm.NoteExit) (left []fsm.NoteExit, err error) {
+func (l *Watch) sendNotes(notes []schema.NoteExit) (left []schema.NoteExit, err error) {
 	for i, note := range notes {
 		err := l.Exited(l.Context, note)
 		if err != nil {

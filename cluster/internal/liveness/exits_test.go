@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -31,18 +31,18 @@ func (fixedExit) Close()                                {}
 // A process in doubt may only have inherited the holder's pid. So its clean exit must not pass for that of the job.
 func TestOnlyACertainProcessEndsCleanly(t *testing.T) {
 	const certain, doubted = 12, 11 // see hiding
-	left, died := []fsm.NoteExit{{Fence: 1}}, []fsm.NoteExit{{Fence: 1, Died: true}}
+	left, died := []schema.NoteExit{{Fence: 1}}, []schema.NoteExit{{Fence: 1, Died: true}}
 	for name, c := range map[string]struct {
 		pid     int32
 		outcome pidfd.Outcome
-		want    []fsm.NoteExit
+		want    []schema.NoteExit
 	}{
 		"certain and clean":   {certain, pidfd.Clean, left},
 		"certain and unclean": {certain, pidfd.Unclean, died},
 		"doubted and clean":   {doubted, pidfd.Clean, nil},
 		"doubted and unclean": {doubted, pidfd.Unclean, died},
 	} {
-		for where, process := range map[string]fsm.Process{
+		for where, process := range map[string]schema.Process{
 			"on the host":               {Host: "here", PID: c.pid, Start: 3},
 			"found late in a container": {Host: "pod", PID: 7, Start: 3, Boot: "boot/77"},
 		} {
@@ -59,13 +59,13 @@ func TestOnlyACertainProcessEndsCleanly(t *testing.T) {
 }
 
 // notesAtTheEnd lets a node adopt the hold of a named job, and ends its process, which has this pid on the host.
-func notesAtTheEnd(t *testing.T, process fsm.Process, pid int32, outcome pidfd.Outcome) (notes []fsm.NoteExit) {
+func notesAtTheEnd(t *testing.T, process schema.Process, pid int32, outcome pidfd.Outcome) (notes []schema.NoteExit) {
 	reported := make(chan struct{})
 	w := New(Config{
 		Log: hclog.NewNullLogger(), Boot: "boot/" + ident.HostNamespace, Context: t.Context(), Run: func(f func()) { go f() },
-		Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-		Exited:     func(_ context.Context, note fsm.NoteExit) error { notes = append(notes, note); return nil },
-		Report:     func(context.Context, fsm.ProcessGone) error { close(reported); return nil },
+		Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+		Exited:     func(_ context.Context, note schema.NoteExit) error { notes = append(notes, note); return nil },
+		Report:     func(context.Context, schema.ProcessGone) error { close(reported); return nil },
 	}, "here")
 	c := &container{pid: unsure, watched: map[pidprobe.Process]bool{}, ended: map[int32]bool{}}
 	err := w.Start(nil, func(dead func(pidprobe.Process), _ func(error)) (Processes, error) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -14,7 +14,7 @@ import (
 )
 
 // This file tells the cluster that only an anchor keeps the hold of a dead process, and whether that process was killed.
-// The checks report the leftovers of a killed process: see [fsm.StandingCutShort].
+// The checks report the leftovers of a killed process: see [schema.StandingCutShort].
 
 const (
 	// explainAfter is the delay of the first note. Most anchors close right after their process has ended, and are
@@ -39,7 +39,7 @@ type statusWatcher interface {
 func (*lingering) watchStatus(p pidprobe.Process) exitStatus { return pidfd.WatchExit(int(p.PID)) }
 
 // watchStatus prepares explainAnchored for the process of a hold, if the hold has an anchor. It needs l.mu.
-func (l *Watch) watchStatus(f fsm.Fence) {
+func (l *Watch) watchStatus(f schema.Fence) {
 	procs, tells := l.procs.(statusWatcher)
 	w := l.fences[f]
 	if tells && l.anchors[f] != nil && w != nil && w.found && !w.dead && l.statuses[w] == nil && len(l.statuses) < maxExits {
@@ -69,7 +69,7 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 	}
 	text := fmt.Sprintf("processes that pid %d has left behind", w.process.PID)
 	l.Run(func() {
-		told := make(map[fsm.Fence]fact.Kept)
+		told := make(map[schema.Fence]fact.Kept)
 		// Before Linux 6.15, the status is gone when the parent has reaped the process.
 		kind, known := l.leftoversOf(w)
 		for d, done := explainAfter, false; !done; d = min(2*d, maxExplainPause) {
@@ -88,7 +88,7 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 				if told[f] == kind {
 					continue
 				}
-				err := l.Kept(l.Context, fsm.KeptBy{Fence: f, Text: text, Kind: kind})
+				err := l.Kept(l.Context, schema.KeptBy{Fence: f, Text: text, Kind: kind})
 				if err != nil {
 					done = false
 					continue
@@ -100,8 +100,8 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 }
 
 // anchoredHolds needs l.mu.
-func (l *Watch) anchoredHolds(w *watchedProcess) []fsm.Fence {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.fences)), func(f fsm.Fence) bool { return l.anchors[f] == nil })
+func (l *Watch) anchoredHolds(w *watchedProcess) []schema.Fence {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(w.fences)), func(f schema.Fence) bool { return l.anchors[f] == nil })
 }
 
 // leftoversOf says how the processes count that w has left behind. final is false if a later call may know more.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -61,9 +61,9 @@ func TestLeftoversOfAKilledProcessAreCutShort(t *testing.T) {
 				var got []fact.Kept
 				w := New(Config{
 					Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
-					Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-					Report:     func(context.Context, fsm.ProcessGone) error { return nil },
-					Kept: func(_ context.Context, note fsm.KeptBy) error {
+					Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+					Report:     func(context.Context, schema.ProcessGone) error { return nil },
+					Kept: func(_ context.Context, note schema.KeptBy) error {
 						c.failures--
 						if c.failures >= 0 {
 							return errors.New("no leader")
@@ -77,12 +77,12 @@ func TestLeftoversOfAKilledProcessAreCutShort(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				p := fsm.Process{Host: "here", PID: 7, Start: 3}
+				p := schema.Process{Host: "here", PID: 7, Start: 3}
 				var lift func()
 				if c.anchorFirst {
 					lift = w.Anchor(1, func() {})
 				}
-				w.Note([]fsm.Event{{Kind: fsm.EventGranted, Fence: 1, Process: p, Autounlock: true}})
+				w.Note([]schema.Event{{Kind: schema.EventGranted, Fence: 1, Process: p, Autounlock: true}})
 				if !c.anchorFirst {
 					lift = w.Anchor(1, func() {})
 				}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -33,11 +33,11 @@ type Processes interface {
 
 // watchedProcess is a process whose holds and waiters end with it.
 type watchedProcess struct {
-	process   fsm.Process      // the process, as it is named in reports to the cluster
+	process   schema.Process   // the process, as it is named in reports to the cluster
 	key       pidprobe.Process // the process, as it is passed to Watch.procs
-	inner     fsm.Process      // the process as requests name it, if they use a pid of another pid namespace; else zero
-	fences    map[fsm.Fence]struct{}
-	tickets   map[fsm.Ticket]struct{}
+	inner     schema.Process   // the process as requests name it, if they use a pid of another pid namespace; else zero
+	fences    map[schema.Fence]struct{}
+	tickets   map[schema.Ticket]struct{}
 	dead      bool
 	reporting bool
 	doubt     string // why this node cannot tell whether the process lives, or ""
@@ -47,7 +47,7 @@ type watchedProcess struct {
 
 	// reported has the holds that are in an unanswered report. [Watch.Pending] returns only these
 	// holds. The process's other holds may have anchors, and must then stay held.
-	reported map[fsm.Fence]struct{}
+	reported map[schema.Fence]struct{}
 }
 
 // Watch ends locks when their processes end. It learns from the table which processes of this
@@ -77,18 +77,18 @@ type Watch struct {
 	mu           sync.Mutex
 	watched      map[pidprobe.Process]*watchedProcess // processes that are watched, or were already dead when the node looked them up
 	dead         map[*watchedProcess]struct{}         // all dead processes that still have holds or waiters
-	fences       map[fsm.Fence]*watchedProcess
-	tickets      map[fsm.Ticket]*watchedProcess
-	renewed      map[fsm.Fence]bool                 // holds that may have changed their process since the last call of Known
-	told         map[fsm.Fence]string               // the doubts that the table has; no text is empty
-	unidentified int                                // counts failed identifications, to give each a unique key
-	anchors      map[fsm.Fence]map[*anchor]struct{} // no inner map is empty
-	endedAnchors []*anchor                          // anchors whose holds have ended; unlock calls their over functions
-	anchorDue    map[fsm.Fence]time.Time            // see Config.AnchorWait
-	anchorless   map[fsm.Fence]bool                 // see Watch.noteAnchorless
-	exits        map[fsm.Fence]Exit                 // see Watch.watchExit; nil until the process is found
-	statuses     map[*watchedProcess]exitStatus     // see Watch.watchStatus
-	syncs        map[fsm.Fence]*holdSync            // the holds of dead processes that wait for a sync, or have had it
+	fences       map[schema.Fence]*watchedProcess
+	tickets      map[schema.Ticket]*watchedProcess
+	renewed      map[schema.Fence]bool                 // holds that may have changed their process since the last call of Known
+	told         map[schema.Fence]string               // the doubts that the table has; no text is empty
+	unidentified int                                   // counts failed identifications, to give each a unique key
+	anchors      map[schema.Fence]map[*anchor]struct{} // no inner map is empty
+	endedAnchors []*anchor                             // anchors whose holds have ended; unlock calls their over functions
+	anchorDue    map[schema.Fence]time.Time            // see Config.AnchorWait
+	anchorless   map[schema.Fence]bool                 // see Watch.noteAnchorless
+	exits        map[schema.Fence]Exit                 // see Watch.watchExit; nil until the process is found
+	statuses     map[*watchedProcess]exitStatus        // see Watch.watchStatus
+	syncs        map[schema.Fence]*holdSync            // the holds of dead processes that wait for a sync, or have had it
 	settler      *settle.Host
 }
 
@@ -105,22 +105,22 @@ type Config struct {
 	AnchorWait time.Duration
 
 	// Unanchored returns those of the fences that have no anchor at any node of this host.
-	Unanchored func(context.Context, []fsm.Fence) ([]fsm.Fence, error)
+	Unanchored func(context.Context, []schema.Fence) ([]schema.Fence, error)
 	// Report tells the cluster that a process has ended, and returns when the cluster has
 	// answered.
-	Report func(context.Context, fsm.ProcessGone) error
+	Report func(context.Context, schema.ProcessGone) error
 	// Exited is like Report, for the note that precedes it.
-	Exited func(context.Context, fsm.NoteExit) error
+	Exited func(context.Context, schema.NoteExit) error
 	// Writes returns the result of [WritesOf] for a current table.
-	Writes func(context.Context, []fsm.Fence) ([]Writes, error)
+	Writes func(context.Context, []schema.Fence) ([]Writes, error)
 	// Sync and Ask are those of [settle.Calls]. If Sync is nil, no report waits for writes.
 	Sync, Ask func(ctx context.Context, device string) error
 	// Kept, if not nil, tells the cluster that only an anchor or a sync keeps a hold. It returns nil when the
 	// cluster has answered.
-	Kept func(context.Context, fsm.KeptBy) error
+	Kept func(context.Context, schema.KeptBy) error
 	// Unsure, if not nil, tells the cluster whether this node can tell that a holder lives. It returns nil
 	// when the table has the text.
-	Unsure func(context.Context, fsm.Unsure) error
+	Unsure func(context.Context, schema.Unsure) error
 }
 
 // New makes a Watch that watches nothing yet: see [Watch.Start]. hosts are the names of this host.
@@ -132,17 +132,17 @@ func New(c Config, hosts ...string) *Watch {
 		place:      place,
 		watched:    make(map[pidprobe.Process]*watchedProcess),
 		dead:       make(map[*watchedProcess]struct{}),
-		fences:     make(map[fsm.Fence]*watchedProcess),
-		tickets:    make(map[fsm.Ticket]*watchedProcess),
-		told:       make(map[fsm.Fence]string),
-		anchorDue:  make(map[fsm.Fence]time.Time),
-		anchorless: make(map[fsm.Fence]bool),
-		renewed:    make(map[fsm.Fence]bool),
-		exits:      make(map[fsm.Fence]Exit),
+		fences:     make(map[schema.Fence]*watchedProcess),
+		tickets:    make(map[schema.Ticket]*watchedProcess),
+		told:       make(map[schema.Fence]string),
+		anchorDue:  make(map[schema.Fence]time.Time),
+		anchorless: make(map[schema.Fence]bool),
+		renewed:    make(map[schema.Fence]bool),
+		exits:      make(map[schema.Fence]Exit),
 		statuses:   make(map[*watchedProcess]exitStatus),
-		syncs:      make(map[fsm.Fence]*holdSync),
+		syncs:      make(map[schema.Fence]*holdSync),
 		settler:    settle.NewHost(c.Context, settle.Calls{Sync: c.Sync, Ask: c.Ask, Run: c.Run}),
-		anchors:    make(map[fsm.Fence]map[*anchor]struct{}),
+		anchors:    make(map[schema.Fence]map[*anchor]struct{}),
 	}
 }
 
@@ -188,7 +188,7 @@ func (l *Watch) Idle() bool {
 }
 
 // Note updates the watched holds and waiters from the table's events.
-func (l *Watch) Note(events []fsm.Event) {
+func (l *Watch) Note(events []schema.Event) {
 	if l.procs == nil {
 		return
 	}
@@ -197,11 +197,11 @@ func (l *Watch) Note(events []fsm.Event) {
 	for _, e := range events {
 		mine := e.Autounlock && l.place.Has(e.Process)
 		switch e.Kind {
-		case fsm.EventQueued:
+		case schema.EventQueued:
 			if mine {
 				l.addTicket(e.Process, e.Ticket, false)
 			}
-		case fsm.EventGranted:
+		case schema.EventGranted:
 			if mine && e.Anchors {
 				l.noteAnchorless(e.Fence)
 			}
@@ -213,7 +213,7 @@ func (l *Watch) Note(events []fsm.Event) {
 				l.addFence(e.Process, e.Fence, false)
 			}
 			l.dropTicket(e.Ticket)
-		case fsm.EventRenewed:
+		case schema.EventRenewed:
 			l.dropFence(e.Fence)
 			l.dropTicket(e.Ticket)
 			if mine && e.Fence != 0 {
@@ -222,12 +222,12 @@ func (l *Watch) Note(events []fsm.Event) {
 			} else if mine {
 				l.addTicket(e.Process, e.Ticket, false)
 			}
-		case fsm.EventReleased, fsm.EventSuspended:
+		case schema.EventReleased, schema.EventSuspended:
 			l.endFence(e.Fence)
-		case fsm.EventWithdrawn:
+		case schema.EventWithdrawn:
 			l.dropTicket(e.Ticket)
-		case fsm.EventSuperseded:
-			if e.Cause == fsm.CauseOwner {
+		case schema.EventSuperseded:
+			if e.Cause == schema.CauseOwner {
 				l.dropTicket(e.Ticket)
 			}
 		}
@@ -239,7 +239,7 @@ func (l *Watch) Note(events []fsm.Event) {
 
 // HasEnded reports whether this node knows that a process has ended. The node knows this only
 // while the process still has a hold or a waiter.
-func (l *Watch) HasEnded(p fsm.Process) bool {
+func (l *Watch) HasEnded(p schema.Process) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for w := range l.dead {
@@ -251,7 +251,7 @@ func (l *Watch) HasEnded(p fsm.Process) bool {
 }
 
 // Known lists the holds and waiters that this node knows, for comparison with a newer table.
-func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
+func (l *Watch) Known() (fences []schema.Fence, tickets []schema.Ticket) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	clear(l.renewed)
@@ -276,11 +276,11 @@ func (l *Watch) Known() (fences []fsm.Fence, tickets []fsm.Ticket) {
 // The order of the steps matters. A hold that is granted after the read is missing from list, but
 // must not be dropped. Since Known ran before the read, that hold is not in the parameter fences,
 // and Adopt leaves it alone.
-func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
+func (l *Watch) Adopt(list []Hold, fences []schema.Fence, tickets []schema.Ticket) {
 	l.mu.Lock()
 	defer l.unlock()
-	held := make(map[fsm.Fence]bool, len(list))
-	queued := make(map[fsm.Ticket]bool, len(list))
+	held := make(map[schema.Fence]bool, len(list))
+	queued := make(map[schema.Ticket]bool, len(list))
 	for _, c := range list {
 		if c.Fence != 0 {
 			held[c.Fence] = true
@@ -315,7 +315,7 @@ func (l *Watch) Adopt(list []Hold, fences []fsm.Fence, tickets []fsm.Ticket) {
 	}
 }
 
-func (l *Watch) addFence(p fsm.Process, f fsm.Fence, late bool) {
+func (l *Watch) addFence(p schema.Process, f schema.Fence, late bool) {
 	if w := l.fences[f]; w != nil {
 		if w.matches(p) {
 			return
@@ -325,7 +325,7 @@ func (l *Watch) addFence(p fsm.Process, f fsm.Fence, late bool) {
 	l.giveFence(l.find(p, late), f)
 }
 
-func (l *Watch) giveFence(w *watchedProcess, f fsm.Fence) {
+func (l *Watch) giveFence(w *watchedProcess, f schema.Fence) {
 	l.fences[f] = w
 	w.fences[f] = struct{}{}
 	l.watchStatus(f)
@@ -333,7 +333,7 @@ func (l *Watch) giveFence(w *watchedProcess, f fsm.Fence) {
 	l.tellDoubt(w)
 }
 
-func (l *Watch) addTicket(p fsm.Process, t fsm.Ticket, late bool) {
+func (l *Watch) addTicket(p schema.Process, t schema.Ticket, late bool) {
 	if w := l.tickets[t]; w != nil {
 		if w.matches(p) {
 			return
@@ -348,7 +348,7 @@ func (l *Watch) addTicket(p fsm.Process, t fsm.Ticket, late bool) {
 
 // matches reports whether p may be the watched process. If p has no start time, any start time
 // matches.
-func (w *watchedProcess) matches(p fsm.Process) bool {
+func (w *watchedProcess) matches(p schema.Process) bool {
 	if w.inner.PID != 0 {
 		return p == w.inner
 	}
@@ -357,7 +357,7 @@ func (w *watchedProcess) matches(p fsm.Process) bool {
 
 // find looks up which process has p's pid now, and returns its watchedProcess. If the process is
 // new, find begins to watch it. See [Watch.watch] for late.
-func (l *Watch) find(p fsm.Process, late bool) *watchedProcess {
+func (l *Watch) find(p schema.Process, late bool) *watchedProcess {
 	key, inner, err := l.identify(p)
 	dead := errors.Is(err, pidprobe.ErrDead)
 	if err != nil && !dead {
@@ -368,7 +368,7 @@ func (l *Watch) find(p fsm.Process, late bool) *watchedProcess {
 	}
 	w := l.watched[key]
 	if w == nil {
-		w = &watchedProcess{process: p, key: key, fences: make(map[fsm.Fence]struct{}), tickets: make(map[fsm.Ticket]struct{})}
+		w = &watchedProcess{process: p, key: key, fences: make(map[schema.Fence]struct{}), tickets: make(map[schema.Ticket]struct{})}
 		if w.inner = inner; inner.PID == 0 {
 			w.process.Start = key.Start
 		}
@@ -400,13 +400,13 @@ type locator interface {
 
 // identify finds the key under which a process is watched. If p is named by its pid in another
 // pid namespace, inner is p.
-func (l *Watch) identify(p fsm.Process) (key pidprobe.Process, inner fsm.Process, err error) {
+func (l *Watch) identify(p schema.Process) (key pidprobe.Process, inner schema.Process, err error) {
 	if l.place.Counts(p) || l.place.Outlived(p) {
 		key = Probed(p)
 		_, knowsNamespaces := l.procs.(locator)
 		key.Bare = key.Bare && knowsNamespaces
 		key, err = l.procs.Identify(key)
-		return key, fsm.Process{}, err
+		return key, schema.Process{}, err
 	}
 	namespace := ident.ParseBoot(p.Boot).Namespace()
 	key, err = l.procs.(locator).Locate(Probed(p), namespace)
@@ -421,7 +421,7 @@ func (l *Watch) markDead(w *watchedProcess) {
 	l.dead[w] = struct{}{}
 }
 
-func (l *Watch) dropFence(f fsm.Fence) {
+func (l *Watch) dropFence(f schema.Fence) {
 	l.closeExit(f)
 	if w := l.fences[f]; w != nil {
 		delete(l.fences, f)
@@ -434,7 +434,7 @@ func (l *Watch) dropFence(f fsm.Fence) {
 	}
 }
 
-func (l *Watch) dropTicket(t fsm.Ticket) {
+func (l *Watch) dropTicket(t schema.Ticket) {
 	if w := l.tickets[t]; w != nil {
 		delete(l.tickets, t)
 		delete(w.tickets, t)

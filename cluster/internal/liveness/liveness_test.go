@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -42,12 +42,12 @@ func startWithoutWatcher(t *testing.T, w *Watch) (died func(pidprobe.Process)) {
 // after the anchor has closed.
 func TestADeathIsReportedUntilItIsAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var reports []fsm.ProcessGone
+		var reports []schema.ProcessGone
 		refuse := 2
 		w := New(Config{
 			Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
-			Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-			Report: func(_ context.Context, gone fsm.ProcessGone) error {
+			Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+			Report: func(_ context.Context, gone schema.ProcessGone) error {
 				reports = append(reports, gone)
 				if refuse--; refuse >= 0 {
 					return errors.New("no leader")
@@ -56,22 +56,22 @@ func TestADeathIsReportedUntilItIsAccepted(t *testing.T) {
 			},
 		}, "here")
 		died := startWithoutWatcher(t, w)
-		p := fsm.Process{Host: "here", PID: 7, Start: 3}
-		granted := func(f fsm.Fence, p fsm.Process) fsm.Event {
-			return fsm.Event{Kind: fsm.EventGranted, Fence: f, Process: p, Autounlock: true}
+		p := schema.Process{Host: "here", PID: 7, Start: 3}
+		granted := func(f schema.Fence, p schema.Process) schema.Event {
+			return schema.Event{Kind: schema.EventGranted, Fence: f, Process: p, Autounlock: true}
 		}
-		w.Note([]fsm.Event{granted(1, p), granted(2, p), granted(3, fsm.Process{Host: "elsewhere", PID: 7, Start: 3})})
+		w.Note([]schema.Event{granted(1, p), granted(2, p), granted(3, schema.Process{Host: "elsewhere", PID: 7, Start: 3})})
 		lift := w.Anchor(2, func() {})
 		died(Probed(p))
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if len(reports) != 3 || !slices.Equal(reports[2].Fences, []fsm.Fence{1}) {
+		if len(reports) != 3 || !slices.Equal(reports[2].Fences, []schema.Fence{1}) {
 			t.Fatalf("got reports %+v, want 3, the last with fence 1", reports)
 		}
 		lift()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if len(reports) != 4 || !slices.Equal(reports[3].Fences, []fsm.Fence{2}) {
+		if len(reports) != 4 || !slices.Equal(reports[3].Fences, []schema.Fence{2}) {
 			t.Errorf("after the anchor has closed: got the new reports %+v, want one, with fence 2", reports[3:])
 		}
 		if !w.Idle() {
@@ -155,12 +155,12 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := &container{pid: unsure, watched: map[pidprobe.Process]bool{}, ended: map[int32]bool{}}
-				p := fsm.Process{Host: "box", PID: inner, Start: 3, Boot: "boot/1234"}
+				p := schema.Process{Host: "box", PID: inner, Start: 3, Boot: "boot/1234"}
 				freed := 0
 				w := New(Config{
 					Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
-					Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-					Report: func(_ context.Context, report fsm.ProcessGone) error {
+					Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+					Report: func(_ context.Context, report schema.ProcessGone) error {
 						c.mu.Lock()
 						defer c.mu.Unlock()
 						if report.Process != p {
@@ -184,9 +184,9 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 					synctest.Wait()
 					c.mu.Lock()
 				}
-				w.Note([]fsm.Event{
-					{Kind: fsm.EventGranted, Fence: 1, Process: p, Autounlock: true},
-					{Kind: fsm.EventQueued, Ticket: 2, Process: p, Autounlock: true},
+				w.Note([]schema.Event{
+					{Kind: schema.EventGranted, Fence: 1, Process: p, Autounlock: true},
+					{Kind: schema.EventQueued, Ticket: 2, Process: p, Autounlock: true},
 				})
 				for i, s := range test.steps {
 					settle()
@@ -203,7 +203,7 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 				}
 				c.mu.Unlock()
 
-				w.Note([]fsm.Event{{Kind: fsm.EventReleased, Fence: 1}, {Kind: fsm.EventWithdrawn, Ticket: 2}})
+				w.Note([]schema.Event{{Kind: schema.EventReleased, Fence: 1}, {Kind: schema.EventWithdrawn, Ticket: 2}})
 				settle()
 				c.lookups = 0
 				c.mu.Unlock()
@@ -221,21 +221,21 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 // A hold moves while the report of its former process, and a read of the table, are under way.
 func TestMovedHoldKeepsItsWatchAndItsAnchor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		reports := make(chan fsm.ProcessGone)
+		reports := make(chan schema.ProcessGone)
 		w := New(Config{
 			Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
-			Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-			Report:     func(_ context.Context, gone fsm.ProcessGone) error { reports <- gone; return nil },
+			Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+			Report:     func(_ context.Context, gone schema.ProcessGone) error { reports <- gone; return nil },
 		}, "here")
 		if err := w.Start(nil, func(func(pidprobe.Process), func(error)) (Processes, error) { return noWatcher{}, nil }); err != nil {
 			t.Fatal(err)
 		}
-		from, to := fsm.Process{Host: "here", PID: 7, Start: 3}, fsm.Process{Host: "here", PID: 8, Start: 3}
-		w.Note([]fsm.Event{{Kind: fsm.EventGranted, Fence: 1, Process: from, Autounlock: true}})
+		from, to := schema.Process{Host: "here", PID: 7, Start: 3}, schema.Process{Host: "here", PID: 8, Start: 3}
+		w.Note([]schema.Event{{Kind: schema.EventGranted, Fence: 1, Process: from, Autounlock: true}})
 		w.died(Probed(from))
 		synctest.Wait()
 		fences, tickets := w.Known()
-		w.Note([]fsm.Event{{Kind: fsm.EventRenewed, Fence: 1, Process: to, Autounlock: true}})
+		w.Note([]schema.Event{{Kind: schema.EventRenewed, Fence: 1, Process: to, Autounlock: true}})
 		lift := w.Anchor(1, func() { t.Error("the anchor was closed") })
 		w.Adopt([]Hold{{Process: from, Fence: 1}}, fences, tickets)
 		<-reports
@@ -252,21 +252,21 @@ func TestMovedHoldKeepsItsWatchAndItsAnchor(t *testing.T) {
 
 // The shepherds of two jobs were killed while the node was down. One lockersh still lives, and brings a new anchor.
 func TestRestartedNodeWaitsForAnchors(t *testing.T) {
-	p := fsm.Process{Host: "here", PID: 7, Start: 3}
-	var grants []fsm.Event
-	for _, f := range []fsm.Fence{1, 2} {
-		grants = append(grants, fsm.Event{Kind: fsm.EventGranted, Fence: f, Process: p, Autounlock: true})
+	p := schema.Process{Host: "here", PID: 7, Start: 3}
+	var grants []schema.Event
+	for _, f := range []schema.Fence{1, 2} {
+		grants = append(grants, schema.Event{Kind: schema.EventGranted, Fence: f, Process: p, Autounlock: true})
 	}
 	for from, learn := range map[string]func(*Watch){
 		"table": func(w *Watch) { w.Adopt([]Hold{{Process: p, Fence: 1}, {Process: p, Fence: 2}}, nil, nil) },
 		"log":   func(w *Watch) { w.Replaying(grants); w.Note(grants) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var reported []fsm.Fence
+			var reported []schema.Fence
 			w := New(Config{
 				Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() }, AnchorWait: 2 * time.Second,
-				Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-				Report: func(_ context.Context, gone fsm.ProcessGone) error {
+				Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+				Report: func(_ context.Context, gone schema.ProcessGone) error {
 					reported = append(reported, gone.Fences...)
 					return nil
 				},
@@ -278,7 +278,7 @@ func TestRestartedNodeWaitsForAnchors(t *testing.T) {
 			w.Anchor(2, func() {})
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			if !slices.Equal(reported, []fsm.Fence{1}) {
+			if !slices.Equal(reported, []schema.Fence{1}) {
 				t.Errorf("holds from the %s: the node has reported %v, want only fence 1", from, reported)
 			}
 		})
@@ -287,10 +287,10 @@ func TestRestartedNodeWaitsForAnchors(t *testing.T) {
 
 // Without an anchor, the node cannot know whether the rest of a job has outlived the process of its hold.
 func TestDeathBeforeTheFirstAnchorLeavesTimeForAMove(t *testing.T) {
-	p := fsm.Process{Host: "here", PID: 7, Start: 3}
-	queued := []fsm.Event{{Kind: fsm.EventQueued, Ticket: 4, Process: p, Autounlock: true}}
-	grant := func(anchors bool) []fsm.Event {
-		return []fsm.Event{{Kind: fsm.EventGranted, Fence: 1, Ticket: 4, Process: p, Autounlock: true, Anchors: anchors}}
+	p := schema.Process{Host: "here", PID: 7, Start: 3}
+	queued := []schema.Event{{Kind: schema.EventQueued, Ticket: 4, Process: p, Autounlock: true}}
+	grant := func(anchors bool) []schema.Event {
+		return []schema.Event{{Kind: schema.EventGranted, Fence: 1, Ticket: 4, Process: p, Autounlock: true, Anchors: anchors}}
 	}
 	adopt := func(w *Watch) { w.Adopt([]Hold{{Process: p, Fence: 1, Anchors: true}}, nil, nil) }
 	for name, c := range map[string]struct {
@@ -306,11 +306,11 @@ func TestDeathBeforeTheFirstAnchorLeavesTimeForAMove(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var w *Watch
-			var reports []fsm.ProcessGone
+			var reports []schema.ProcessGone
 			w = New(Config{
 				Log: hclog.NewNullLogger(), Context: t.Context(), Run: func(f func()) { go f() },
-				Unanchored: func(_ context.Context, fences []fsm.Fence) ([]fsm.Fence, error) { return fences, nil },
-				Report: func(_ context.Context, gone fsm.ProcessGone) error {
+				Unanchored: func(_ context.Context, fences []schema.Fence) ([]schema.Fence, error) { return fences, nil },
+				Report: func(_ context.Context, gone schema.ProcessGone) error {
 					time.Sleep(time.Second)
 					if len(gone.Fences) > 0 {
 						reports = append(w.Pending(), gone) // gossip must say the same

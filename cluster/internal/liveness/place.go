@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -14,7 +14,7 @@ import (
 // node also watches:
 //   - A process whose request has this host's name and no boot id. Old clients send such
 //     requests. The host names must match exactly, since two hosts must never be taken for each
-//     other. If a node has added the boot id (fsm.ByName), that must match too.
+//     other. If a node has added the boot id (schema.ByName), that must match too.
 //   - Processes in containers, if the node runs in the host's own pid namespace. From there,
 //     the node sees all processes of the host.
 type Place struct {
@@ -35,22 +35,22 @@ func (p Place) boot() ident.Boot { return ident.ParseBoot(p.Boot) }
 
 // Has reports whether a node at this place watches the process q. If a process names the boot but
 // no pid namespace, it counts as a process of this node's pid namespace.
-func (p Place) Has(q fsm.Process) bool {
+func (p Place) Has(q schema.Process) bool {
 	boot := ident.ParseBoot(q.Boot)
 	return p.Counts(q) || q.PID > 0 && p.Below && boot.SameKernel(p.boot()) && !boot.ByName()
 }
 
 // Covers returns a function like Has for origins. That is quick for the many origins of other boots.
-func (p Place) Covers() func(fsm.Origin) bool {
+func (p Place) Covers() func(schema.Origin) bool {
 	id := p.boot().ID()
-	return func(o fsm.Origin) bool {
-		return (o.Boot == "" || strings.HasPrefix(o.Boot, id)) && p.Has(fsm.Process{Host: o.Host, Boot: o.Boot, PID: 1})
+	return func(o schema.Origin) bool {
+		return (o.Boot == "" || strings.HasPrefix(o.Boot, id)) && p.Has(schema.Process{Host: o.Host, Boot: o.Boot, PID: 1})
 	}
 }
 
 // Counts reports whether q.PID is a pid of this node's pid namespace, in the current boot. If q
 // names no boot, its host name decides.
-func (p Place) Counts(q fsm.Process) bool {
+func (p Place) Counts(q schema.Process) bool {
 	if q.PID < 1 || q.Boot == "" {
 		return q.PID > 0 && slices.Contains(p.Hosts, q.Host)
 	}
@@ -62,7 +62,7 @@ func (p Place) Counts(q fsm.Process) bool {
 }
 
 // Outlived reports whether a process belongs to an earlier boot of this machine.
-func (p Place) Outlived(q fsm.Process) bool {
+func (p Place) Outlived(q schema.Process) bool {
 	boot := q.Origin().BootID()
 	return q.PID > 0 && boot != "" && slices.Contains(p.Past, boot)
 }
@@ -80,7 +80,7 @@ func (p Place) Keys() []string {
 
 // KeyOf returns the key of a process: a slash and the id of its boot, or its host's name if the
 // boot is not known.
-func KeyOf(p fsm.Process) string {
+func KeyOf(p schema.Process) string {
 	if p.Boot == "" {
 		return p.Host
 	}
@@ -88,7 +88,7 @@ func KeyOf(p fsm.Process) string {
 }
 
 // Probed converts a process to the type of package pidprobe.
-func Probed(p fsm.Process) pidprobe.Process {
+func Probed(p schema.Process) pidprobe.Process {
 	bare := p.Start == 0 && ident.ParseBoot(p.Boot).Namespace() == ""
 	return pidprobe.Process{Host: p.Host, PID: p.PID, Start: p.Start, Boot: p.Origin().BootID(), Bare: bare}
 }
@@ -99,24 +99,24 @@ func Probed(p fsm.Process) pidprobe.Process {
 // Read q's hold from the table before calling Lost, not afterwards. Suppose that Lost returns true,
 // and then a new process reuses the pid and takes the lock. A later read would find the new
 // process's hold, and the caller would treat it as lost.
-func (p Place) Lost(q fsm.Process) bool {
+func (p Place) Lost(q schema.Process) bool {
 	return (q.Boot == "" || p.Counts(q)) && pidprobe.Check(Probed(q)) == pidprobe.Dead
 }
 
 // Hold is a hold or a waiter that ends with a process. A waiter has no Fence.
 type Hold struct {
-	Process fsm.Process
-	Fence   fsm.Fence
-	Ticket  fsm.Ticket
-	Unsure  string `json:",omitempty"` // see fsm.Hold.Unsure
-	Anchors bool   `json:",omitempty"` // see fsm.Acquire.Anchors
+	Process schema.Process
+	Fence   schema.Fence
+	Ticket  schema.Ticket
+	Unsure  string `json:",omitempty"` // see schema.Hold.Unsure
+	Anchors bool   `json:",omitempty"` // see schema.Acquire.Anchors
 
-	WantsExit bool `json:",omitempty"` // see fsm.Hold.WantsExit
+	WantsExit bool `json:",omitempty"` // see schema.Hold.WantsExit
 }
 
 // HeldBy lists the holds and waiters that have autounlock, and whose process is watched at the
 // place p.
-func HeldBy(p Place, holds []*fsm.Hold, waits []*fsm.Wait) []Hold {
+func HeldBy(p Place, holds []*schema.Hold, waits []*schema.Wait) []Hold {
 	var list []Hold
 	for _, h := range holds {
 		if h.Autounlock && p.Has(h.Process) {

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -31,7 +31,7 @@ func (l *Watch) report(w *watchedProcess) {
 	}
 	w.reporting = true
 	l.Run(func() {
-		var notes []fsm.NoteExit
+		var notes []schema.NoteExit
 		for told := false; l.Context.Err() == nil; {
 			gone, more := l.nextReport(w)
 			if !more {
@@ -76,23 +76,23 @@ func (l *Watch) report(w *watchedProcess) {
 }
 
 // Replaying is called before [Watch.Note] if the events are older than this node.
-func (l *Watch) Replaying(events []fsm.Event) {
+func (l *Watch) Replaying(events []schema.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range events {
-		if e.Kind == fsm.EventGranted && l.Watching() && l.place.Has(e.Process) {
+		if e.Kind == schema.EventGranted && l.Watching() && l.place.Has(e.Process) {
 			l.expectAnchor(e.Fence)
 		}
 	}
 }
 
-func (l *Watch) expectAnchor(f fsm.Fence) {
+func (l *Watch) expectAnchor(f schema.Fence) {
 	if l.fences[f] == nil {
 		l.anchorDue[f] = time.Now().Add(l.AnchorWait)
 	}
 }
 
-func (l *Watch) awaitsAnchor(fences []fsm.Fence) bool {
+func (l *Watch) awaitsAnchor(fences []schema.Fence) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, f := range fences {
@@ -105,10 +105,10 @@ func (l *Watch) awaitsAnchor(fences []fsm.Fence) bool {
 
 // nextReport returns the next report about a dead process; false means that there is nothing
 // left to report.
-func (l *Watch) nextReport(w *watchedProcess) (fsm.ProcessGone, bool) {
+func (l *Watch) nextReport(w *watchedProcess) (schema.ProcessGone, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	gone := fsm.ProcessGone{Process: w.process}
+	gone := schema.ProcessGone{Process: w.process}
 	for f := range w.fences {
 		if len(gone.Fences) < MaxReport && l.anchors[f] == nil && !l.isSyncing(f) {
 			gone.Fences = append(gone.Fences, f)
@@ -130,7 +130,7 @@ func (l *Watch) nextReport(w *watchedProcess) (fsm.ProcessGone, bool) {
 }
 
 // noteReported notes that a report with these fences is under way.
-func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
+func (l *Watch) noteReported(w *watchedProcess, fences []schema.Fence) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, f := range fences {
@@ -138,7 +138,7 @@ func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
 			continue // the hold has ended meanwhile
 		}
 		if w.reported == nil {
-			w.reported = make(map[fsm.Fence]struct{})
+			w.reported = make(map[schema.Fence]struct{})
 		}
 		w.reported[f] = struct{}{}
 	}
@@ -147,7 +147,7 @@ func (l *Watch) noteReported(w *watchedProcess, fences []fsm.Fence) {
 // dropReported drops the holds and waiters of a report that the cluster has answered. Waiting for
 // their events would not work: a hold or waiter that had ended before the report gets no further
 // event. A hold may also have moved to another process, so its anchors stay.
-func (l *Watch) dropReported(w *watchedProcess, gone fsm.ProcessGone) {
+func (l *Watch) dropReported(w *watchedProcess, gone schema.ProcessGone) {
 	l.mu.Lock()
 	defer l.unlock()
 	for _, f := range gone.Fences {
@@ -162,12 +162,12 @@ func (l *Watch) dropReported(w *watchedProcess, gone fsm.ProcessGone) {
 
 // Pending lists the deaths whose reports the cluster has not answered yet. A node without a leader cannot learn which
 // holds have pending writes, so the receiver must leave those out: see [AwaitsSync].
-func (l *Watch) Pending() []fsm.ProcessGone {
+func (l *Watch) Pending() []schema.ProcessGone {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var list []fsm.ProcessGone
+	var list []schema.ProcessGone
 	for w := range l.dead {
-		gone := fsm.ProcessGone{Process: w.process}
+		gone := schema.ProcessGone{Process: w.process}
 		for f := range w.reported {
 			gone.Fences = append(gone.Fences, f)
 		}

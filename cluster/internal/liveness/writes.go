@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
@@ -15,16 +16,16 @@ import (
 
 // Writes says where a hold may have pending writes.
 type Writes struct {
-	Fence   fsm.Fence
+	Fence   schema.Fence
 	Facts   fact.Writes `json:",omitzero"`
 	Devices []string    `json:",omitempty"` // none if the holder has not named them all
 }
 
 // AwaitsSync reports whether a hold may have pending writes that keep its lock. h may be nil.
-func AwaitsSync(h *fsm.Hold) bool { return h != nil && h.Facts().Writes.KeepLock() }
+func AwaitsSync(h *schema.Hold) bool { return h != nil && h.Facts().Writes.KeepLock() }
 
 // WritesOf lists those of the holds that await a sync.
-func WritesOf(m *fsm.Machine, fences []fsm.Fence) (list []Writes) {
+func WritesOf(m *fsm.Machine, fences []schema.Fence) (list []Writes) {
 	for _, f := range fences {
 		h := m.Hold(f)
 		if !AwaitsSync(h) {
@@ -46,10 +47,10 @@ type holdSync struct {
 }
 
 // isSyncing needs l.mu, like forgetSync.
-func (l *Watch) isSyncing(f fsm.Fence) bool { return l.syncs[f] != nil && !l.syncs[f].done }
+func (l *Watch) isSyncing(f schema.Fence) bool { return l.syncs[f] != nil && !l.syncs[f].done }
 
 // forgetSync is for a hold that has ended, or whose job may have written again.
-func (l *Watch) forgetSync(f fsm.Fence) {
+func (l *Watch) forgetSync(f schema.Fence) {
 	if s := l.syncs[f]; s != nil {
 		s.cancel()
 		delete(l.syncs, f)
@@ -57,7 +58,7 @@ func (l *Watch) forgetSync(f fsm.Fence) {
 }
 
 // forgetSyncsOfAnchored calls forgetSync for the holds that have an anchor at another node.
-func (l *Watch) forgetSyncsOfAnchored(fences, unanchored []fsm.Fence) {
+func (l *Watch) forgetSyncsOfAnchored(fences, unanchored []schema.Fence) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, f := range fences {
@@ -69,7 +70,7 @@ func (l *Watch) forgetSyncsOfAnchored(fences, unanchored []fsm.Fence) {
 
 // withoutUnsynced returns the holds of a dead process that can be reported now. Each other one gets its report
 // after its own sync, so that it delays nothing else.
-func (l *Watch) withoutUnsynced(w *watchedProcess, fences []fsm.Fence) ([]fsm.Fence, error) {
+func (l *Watch) withoutUnsynced(w *watchedProcess, fences []schema.Fence) ([]schema.Fence, error) {
 	if l.Sync == nil || len(fences) == 0 {
 		return fences, nil
 	}
@@ -79,7 +80,7 @@ func (l *Watch) withoutUnsynced(w *watchedProcess, fences []fsm.Fence) ([]fsm.Fe
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	unsynced := make(map[fsm.Fence]bool)
+	unsynced := make(map[schema.Fence]bool)
 	for _, writes := range list {
 		f := writes.Fence
 		if l.syncs[f] != nil && l.syncs[f].done {
@@ -91,7 +92,7 @@ func (l *Watch) withoutUnsynced(w *watchedProcess, fences []fsm.Fence) ([]fsm.Fe
 			l.beginSync(w, writes)
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(fences), func(f fsm.Fence) bool { return unsynced[f] }), nil
+	return slices.DeleteFunc(slices.Clone(fences), func(f schema.Fence) bool { return unsynced[f] }), nil
 }
 
 // beginSync needs l.mu.
@@ -124,7 +125,7 @@ func (l *Watch) syncHold(ctx context.Context, writes Writes) {
 			l.Log.Warn("cannot sync the writes of a killed job, so its lock stays held; will retry", "fence", writes.Fence, "error", w.Failure)
 		}
 		if l.Kept != nil {
-			_ = l.Kept(ctx, fsm.KeptBy{Fence: writes.Fence, Text: explain.KeptByWait(w), Kind: fact.KeptWrites}) // only an explanation is lost
+			_ = l.Kept(ctx, schema.KeptBy{Fence: writes.Fence, Text: explain.KeptByWait(w), Kind: fact.KeptWrites}) // only an explanation is lost
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -28,14 +29,14 @@ type Node struct {
 	Mu          sync.Mutex     // guards all fields
 	m           *fsm.Machine
 	ended       feed.Endings
-	now         fsm.Millis
-	inc         fsm.Incarnation
+	now         schema.Millis
+	inc         schema.Incarnation
 	seq         uint64
 	claims      map[uint64]*fakeClaim
-	dead        []fsm.Process
+	dead        []schema.Process
 
-	anchors map[fsm.Fence][]func()
-	lifted  []fsm.Fence // anchors that were closed
+	anchors map[schema.Fence][]func()
+	lifted  []schema.Fence // anchors that were closed
 
 	Fail  error         // if not nil, requests fail with this error
 	Stall chan struct{} // if not nil, Acquire hangs until it is closed or ctx ends
@@ -44,8 +45,8 @@ type Node struct {
 
 // New returns a fake node with an empty table. At the end of the test, the table is checked.
 func New(t testing.TB) *Node {
-	n := &Node{m: fsm.New(), ended: feed.NewEndings(), claims: make(map[uint64]*fakeClaim), anchors: make(map[fsm.Fence][]func())}
-	out := n.m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: "n1", Nonce: [16]byte{1}}}, {Command: fsm.UseFormat{Format: fsm.LatestFormat}}}})
+	n := &Node{m: fsm.New(), ended: feed.NewEndings(), claims: make(map[uint64]*fakeClaim), anchors: make(map[schema.Fence][]func())}
+	out := n.m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.NodeJoin{Name: "n1", Nonce: [16]byte{1}}}, {Command: schema.UseFormat{Format: schema.LatestFormat}}}})
 	n.inc = out.Results[0].Node
 	t.Cleanup(func() {
 		if err := n.m.Check(); err != nil {
@@ -61,26 +62,26 @@ type claim = interface {
 	Cancel()
 	Withdraw(ctx context.Context)
 	Forget()
-	Ask() fsm.Ask
+	Ask() schema.Ask
 }
 
 type fakeClaim struct {
 	n      *Node
-	ask    fsm.Ask
+	ask    schema.Ask
 	attach bool // made by Attach, so Cancel does not end the hold
-	notify func(fsm.Event)
+	notify func(schema.Event)
 }
 
 func (c *fakeClaim) Cancel() {
 	c.Forget()
 	if !c.attach {
-		c.n.Apply(fsm.Withdraw{Ask: c.ask}, nil)
+		c.n.Apply(schema.Withdraw{Ask: c.ask}, nil)
 	}
 }
 
 func (c *fakeClaim) Withdraw(context.Context) { c.Cancel() }
 
-func (c *fakeClaim) Ask() fsm.Ask { return c.ask }
+func (c *fakeClaim) Ask() schema.Ask { return c.ask }
 
 func (c *fakeClaim) Forget() {
 	c.n.Mu.Lock()
@@ -90,19 +91,19 @@ func (c *fakeClaim) Forget() {
 
 // Apply applies a command to the table, and sends its events to the claims that they concern.
 // If claim is not nil, it is the claim of this command.
-func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
+func (n *Node) Apply(c schema.Command, claim *fakeClaim) schema.Result {
 	n.Mu.Lock()
 	n.seq++
-	ask := fsm.Ask{Node: n.inc, Seq: n.seq}
+	ask := schema.Ask{Node: n.inc, Seq: n.seq}
 	if claim != nil {
 		claim.ask = ask
 		n.claims[ask.Seq] = claim
 	}
-	out := n.m.Apply(fsm.Entry{Now: n.now, Proposals: []fsm.Proposal{{Ask: ask, Floor: ask.Seq, Command: c}}})
+	out := n.m.Apply(schema.Entry{Now: n.now, Proposals: []schema.Proposal{{Ask: ask, Floor: ask.Seq, Command: c}}})
 	n.ended.Note(out.Events)
 	var calls []func()
 	for _, e := range out.Events {
-		if e.Kind == fsm.EventReleased || e.Kind == fsm.EventSuspended {
+		if e.Kind == schema.EventReleased || e.Kind == schema.EventSuspended {
 			calls = append(calls, n.anchors[e.Fence]...)
 		}
 		cl := n.claims[e.Ask.Seq]
@@ -110,10 +111,10 @@ func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
 			continue
 		}
 		switch e.Kind {
-		case fsm.EventQueued, fsm.EventRenewed, fsm.EventLate:
+		case schema.EventQueued, schema.EventRenewed, schema.EventLate:
 			continue
-		case fsm.EventEnding, fsm.EventRollCall, fsm.EventDeadlock:
-		case fsm.EventGranted:
+		case schema.EventEnding, schema.EventRollCall, schema.EventDeadlock:
+		case schema.EventGranted:
 			if !e.Waited {
 				continue
 			}
@@ -129,69 +130,71 @@ func (n *Node) Apply(c fsm.Command, claim *fakeClaim) fsm.Result {
 	return out.Results[0]
 }
 
-func (n *Node) Acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (claim, fsm.Result, error) {
+func (n *Node) Acquire(ctx context.Context, a schema.Acquire, notify func(schema.Event)) (claim, schema.Result, error) {
 	n.Mu.Lock()
 	fail, stall, late := n.Fail, n.Stall, n.Late
 	n.Mu.Unlock()
 	if fail != nil {
-		return nil, fsm.Result{}, fail
+		return nil, schema.Result{}, fail
 	}
 	if stall != nil {
 		select {
 		case <-stall:
 		case <-ctx.Done():
 			if !late {
-				return &fakeClaim{n: n, notify: notify}, fsm.Result{}, ctx.Err()
+				return &fakeClaim{n: n, notify: notify}, schema.Result{}, ctx.Err()
 			}
 		}
 	}
 	c := &fakeClaim{n: n, notify: notify}
 	// As in a real node, the table does not use the stack of the session, whose size a test measures.
-	result := make(chan fsm.Result)
+	result := make(chan schema.Result)
 	go func() { result <- n.Apply(a, c) }()
 	return c, <-result, nil
 }
 
-func (n *Node) Attach(_ context.Context, r fsm.Renew, notify func(fsm.Event)) (claim, fsm.Result, error) {
+func (n *Node) Attach(_ context.Context, r schema.Renew, notify func(schema.Event)) (claim, schema.Result, error) {
 	c := &fakeClaim{n: n, notify: notify, attach: true}
 	r.Attach = true
 	res := n.Apply(r, c)
 	if e := res.Ending; e != nil {
-		notify(fsm.Event{Kind: fsm.EventEnding, Fence: r.Fence, Cause: e.Cause, By: e.By})
+		notify(schema.Event{Kind: schema.EventEnding, Fence: r.Fence, Cause: e.Cause, By: e.By})
 	}
 	return c, res, n.Failure()
 }
 
-func (n *Node) Renew(ctx context.Context, c fsm.Renew) (fsm.Result, error) { return n.Submit(ctx, c) }
+func (n *Node) Renew(ctx context.Context, c schema.Renew) (schema.Result, error) {
+	return n.Submit(ctx, c)
+}
 
-func (n *Node) Submit(_ context.Context, c fsm.Command) (fsm.Result, error) {
+func (n *Node) Submit(_ context.Context, c schema.Command) (schema.Result, error) {
 	if err := n.Failure(); err != nil {
-		return fsm.Result{}, err
+		return schema.Result{}, err
 	}
 	return n.Apply(c, nil), nil
 }
 
-func (n *Node) Status(_ context.Context, owner string, locks []string) (fsm.Result, error) {
+func (n *Node) Status(_ context.Context, owner string, locks []string) (schema.Result, error) {
 	if err := n.Failure(); err != nil {
-		return fsm.Result{}, err
+		return schema.Result{}, err
 	}
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.m.Status(owner, locks), nil
 }
 
-func (n *Node) Ended(_ context.Context, fence fsm.Fence) (fsm.Cause, error) {
+func (n *Node) Ended(_ context.Context, fence schema.Fence) (schema.Cause, error) {
 	if err := n.Failure(); err != nil {
-		return fsm.CauseNone, err
+		return schema.CauseNone, err
 	}
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.ended.Cause(fence), nil
 }
 
-func (n *Node) Table(context.Context, bool) (fsm.Table, error) {
+func (n *Node) Table(context.Context, bool) (schema.Table, error) {
 	if err := n.Failure(); err != nil {
-		return fsm.Table{}, err
+		return schema.Table{}, err
 	}
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
@@ -220,7 +223,7 @@ func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 	n.Mu.Lock()
 	l := view.LockOf(n.m, 0, lock, asker)
 	n.Mu.Unlock()
-	return l.Why(n.Started(), func(list []fsm.Process) []string {
+	return l.Why(n.Started(), func(list []schema.Process) []string {
 		return slices.Repeat([]string{"job"}, len(list))
 	}), n.Failure()
 }
@@ -234,12 +237,12 @@ func (n *Node) Holders(_ context.Context, lock string) (api.Why, error) {
 }
 
 // Dead treats the process as dead without a check.
-func (n *Node) Dead(_ context.Context, p fsm.Process) error {
+func (n *Node) Dead(_ context.Context, p schema.Process) error {
 	n.Mu.Lock()
 	n.dead = append(n.dead, p)
 	holds, waits := n.m.ByProcess(p.Host, p.PID)
 	n.Mu.Unlock()
-	gone := fsm.ProcessGone{Process: p}
+	gone := schema.ProcessGone{Process: p}
 	for _, h := range holds {
 		gone.Fences = append(gone.Fences, h.Fence)
 	}
@@ -252,7 +255,7 @@ func (n *Node) Dead(_ context.Context, p fsm.Process) error {
 
 // Anchor accepts only processes of host h1. The node calls over() when the hold ends or is
 // suspended.
-func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (func(), error) {
+func (n *Node) Anchor(p schema.Process, fence schema.Fence, over func()) (func(), error) {
 	if p.Host != "h1" {
 		return nil, &transport.Fault{Word: transport.WordElsewhere, Text: "the process does not run on this node's host"}
 	}
@@ -267,7 +270,7 @@ func (n *Node) Anchor(p fsm.Process, fence fsm.Fence, over func()) (func(), erro
 }
 
 // Watchers knows only a node on host h3.
-func (n *Node) Watchers(_ context.Context, p fsm.Process) []transport.Watcher {
+func (n *Node) Watchers(_ context.Context, p schema.Process) []transport.Watcher {
 	if p.Host != "h3" {
 		return nil
 	}
@@ -276,7 +279,7 @@ func (n *Node) Watchers(_ context.Context, p fsm.Process) []transport.Watcher {
 
 func (n *Node) Instance() string { return "i1" }
 func (n *Node) Name() string     { return "n1" }
-func (n *Node) Stopped(p fsm.Process) bool {
+func (n *Node) Stopped(p schema.Process) bool {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.StoppedPIDs[p.PID]
@@ -303,14 +306,14 @@ func (n *Node) Failure() error {
 }
 
 // Advance moves the table's time.
-func (n *Node) Advance(by fsm.Millis) {
+func (n *Node) Advance(by schema.Millis) {
 	n.Mu.Lock()
 	n.now += by
 	n.Mu.Unlock()
-	n.Apply(fsm.Tick{}, nil)
+	n.Apply(schema.Tick{}, nil)
 }
 
-func (n *Node) Counts() fsm.Counts {
+func (n *Node) Counts() schema.Counts {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.m.Counts()
@@ -371,7 +374,7 @@ func Must(t testing.TB, err error) {
 // LockAs takes a lock directly in the table, without a connection.
 func (n *Node) LockAs(t testing.TB, owner, lock string) {
 	t.Helper()
-	if res := n.Apply(fsm.Acquire{Owner: owner, Locks: []string{lock}}, nil); res.Code != fsm.Granted {
+	if res := n.Apply(schema.Acquire{Owner: owner, Locks: []string{lock}}, nil); res.Code != schema.Granted {
 		t.Fatalf("lock %s for %s: got %+v, want granted", lock, owner, res)
 	}
 }

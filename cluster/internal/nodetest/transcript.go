@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 //go:embed testdata/wire/[^.]*.txt
@@ -172,11 +172,11 @@ func (w *Wire) do(verb string, args []string, rest string) error {
 		return errors.Join(err, WaitUntil(rest, func() bool { return w.Table.QueueLen(args[0]) == n }))
 	case "advance":
 		n, err := strconv.Atoi(rest)
-		w.Node.Advance(fsm.Millis(n))
+		w.Node.Advance(schema.Millis(n))
 		return err
 	case "suspend":
 		n, err := strconv.Atoi(rest)
-		w.Node.Apply(fsm.Suspend{Fence: fsm.Fence(n), By: "root@h1", Context: "/c/1"}, nil)
+		w.Node.Apply(schema.Suspend{Fence: schema.Fence(n), By: "root@h1", Context: "/c/1"}, nil)
 		return err
 	case "fail":
 		w.Node.Mu.Lock()

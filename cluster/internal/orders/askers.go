@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Askers lets the leader detect nodes that have gone silent during an order. A node that has a part
@@ -23,8 +23,8 @@ type Askers struct {
 }
 
 type asker struct {
-	order fsm.OrderID
-	node  fsm.Incarnation
+	order schema.OrderID
+	node  schema.Incarnation
 }
 
 // Asked notes that a node has asked the questions in list. The leader calls it just before it
@@ -44,7 +44,7 @@ func (a *Askers) Asked(list []Word) {
 // Silent returns an OrderEnd for each open order that has a silent node. A node is silent if
 // more time than span has passed since its last question about the order. Silent also forgets
 // the orders that are over.
-func (a *Askers) Silent(open []*fsm.Order, span time.Duration) (ends []fsm.OrderEnd) {
+func (a *Askers) Silent(open []*schema.Order, span time.Duration) (ends []schema.OrderEnd) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	at := make(map[asker]time.Time)
@@ -65,7 +65,7 @@ func (a *Askers) Silent(open []*fsm.Order, span time.Duration) (ends []fsm.Order
 			}
 		}
 		if who != "" {
-			ends = append(ends, fsm.OrderEnd{Order: o.ID, By: who, Reason: fsm.OrderNodeAway})
+			ends = append(ends, schema.OrderEnd{Order: o.ID, By: who, Reason: schema.OrderNodeAway})
 		}
 	}
 	a.at = at

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -21,8 +21,8 @@ const thawPause = time.Second
 // cluster.
 type duty struct {
 	orders *Duties
-	order  fsm.OrderID
-	inc    fsm.Incarnation
+	order  schema.OrderID
+	inc    schema.Incarnation
 	task   Task
 
 	ctx         context.Context // ends with the order
@@ -33,16 +33,16 @@ type duty struct {
 	freezeDone  chan struct{} // closed when the order is frozen here, or will never be
 
 	// Guarded by orders.mu.
-	cause     fsm.ThawCause // why mustUndo was closed
-	reason    string        // why the order has ended, as far as it is known
-	renewable Prepared      // the prepared task whose guard waits for renewals; nil if there is none
+	cause     schema.ThawCause // why mustUndo was closed
+	reason    string           // why the order has ended, as far as it is known
+	renewable Prepared         // the prepared task whose guard waits for renewals; nil if there is none
 
 	mu     sync.Mutex
-	latest *fsm.OrderReport // the latest report for the table; it replaces all earlier ones
+	latest *schema.OrderReport // the latest report for the table; it replaces all earlier ones
 	wake   chan struct{}
 }
 
-func newDuty(s *Duties, o *fsm.Order, inc fsm.Incarnation) *duty {
+func newDuty(s *Duties, o *schema.Order, inc schema.Incarnation) *duty {
 	d := &duty{
 		orders: s, order: o.ID, inc: inc,
 		task: Task{
@@ -89,24 +89,24 @@ func (d *duty) setRenewable(prepared Prepared) {
 }
 
 // timeoutOf converts an order's timeout, where 0 means none, to Task.Timeout.
-func timeoutOf(t fsm.Millis) time.Duration {
+func timeoutOf(t schema.Millis) time.Duration {
 	if t == 0 {
 		return -1
 	}
-	return time.Duration(min(t, math.MaxInt64/fsm.Millis(time.Millisecond))) * time.Millisecond
+	return time.Duration(min(t, math.MaxInt64/schema.Millis(time.Millisecond))) * time.Millisecond
 }
 
 // learn advances the duty to the order's state s. If o is not nil, it supplies the reason why the
 // order has ended. The caller holds orders.mu.
-func (d *duty) learn(s fsm.OrderState, o *fsm.Order) {
-	if s >= fsm.OrderThawing {
+func (d *duty) learn(s schema.OrderState, o *schema.Order) {
+	if s >= schema.OrderThawing {
 		if o != nil && d.reason == "" {
 			d.reason = view.Reason(o)
 		}
-		d.end(fsm.ThawAsked)
+		d.end(schema.ThawAsked)
 		return
 	}
-	if s >= fsm.OrderFreezing {
+	if s >= schema.OrderFreezing {
 		select {
 		case <-d.allReady:
 		default:
@@ -116,8 +116,8 @@ func (d *duty) learn(s fsm.OrderState, o *fsm.Order) {
 }
 
 // end tells run to undo the duty. The caller holds orders.mu.
-func (d *duty) end(cause fsm.ThawCause) {
-	if d.cause == fsm.ThawNone {
+func (d *duty) end(cause schema.ThawCause) {
+	if d.cause == schema.ThawNone {
 		d.cause = cause
 		close(d.mustUndo)
 		d.cancel()
@@ -125,11 +125,11 @@ func (d *duty) end(cause fsm.ThawCause) {
 }
 
 // ended says why the duty has to be undone. The cause is ThawNone if it does not have to be.
-func (d *duty) ended() (fsm.ThawCause, string) {
+func (d *duty) ended() (schema.ThawCause, string) {
 	d.orders.mu.Lock()
 	defer d.orders.mu.Unlock()
-	if d.cause == fsm.ThawNone && d.orders.Context.Err() != nil {
-		return fsm.ThawStopping, ""
+	if d.cause == schema.ThawNone && d.orders.Context.Err() != nil {
+		return schema.ThawStopping, ""
 	}
 	return d.cause, d.reason
 }
@@ -141,24 +141,24 @@ func (d *duty) run() {
 	defer freezeDone()
 	s := d.orders
 	log := s.Log.With("order", d.order, "action", d.task.Action, "by", d.task.By)
-	if cause, _ := d.ended(); cause != fsm.ThawNone {
-		d.setReport(fsm.OrderReport{State: fsm.PartThawed, Cause: cause})
+	if cause, _ := d.ended(); cause != schema.ThawNone {
+		d.setReport(schema.OrderReport{State: schema.PartThawed, Cause: cause})
 		return
 	}
 	d.awaitEarlierPrepared()
 	prepared, err := d.prepare()
 	if err != nil {
-		if cause, _ := d.ended(); cause != fsm.ThawNone {
+		if cause, _ := d.ended(); cause != schema.ThawNone {
 			log.Info("order ended before it was prepared", "cause", cause)
-			d.setReport(fsm.OrderReport{State: fsm.PartThawed, Cause: cause})
+			d.setReport(schema.OrderReport{State: schema.PartThawed, Cause: cause})
 			return
 		}
 		log.Warn("order refused", "reason", err)
-		d.setReport(fsm.OrderReport{State: fsm.PartFailed, Text: err.Error()})
+		d.setReport(schema.OrderReport{State: schema.PartFailed, Text: err.Error()})
 		return
 	}
 	d.setRenewable(prepared)
-	d.setReport(fsm.OrderReport{State: fsm.PartReady})
+	d.setReport(schema.OrderReport{State: schema.PartReady})
 	if d.awaitAllReady(prepared) {
 		d.awaitEarlierFrozen()
 		began := time.Now()
@@ -166,18 +166,18 @@ func (d *duty) run() {
 		freezeDone()
 		if err != nil {
 			d.undo(prepared) // ends the guard, and thaws anything that Freeze has left frozen
-			if cause, _ := d.ended(); cause != fsm.ThawNone {
+			if cause, _ := d.ended(); cause != schema.ThawNone {
 				log.Info("order ended before it was carried out", "cause", cause)
-				d.setReport(fsm.OrderReport{State: fsm.PartThawed, Cause: cause})
+				d.setReport(schema.OrderReport{State: schema.PartThawed, Cause: cause})
 				return
 			}
 			log.Warn("order failed", "error", err)
-			d.setReport(fsm.OrderReport{State: fsm.PartFailed, Text: err.Error()})
+			d.setReport(schema.OrderReport{State: schema.PartFailed, Text: err.Error()})
 			return
 		}
 		took := time.Since(began)
 		log.Info("order carried out", "what", text, "took", took)
-		d.setReport(fsm.OrderReport{State: fsm.PartFrozen, Text: text, Took: fsm.Millis(took / time.Millisecond)})
+		d.setReport(schema.OrderReport{State: schema.PartFrozen, Text: text, Took: schema.Millis(took / time.Millisecond)})
 		select {
 		case <-d.mustUndo:
 		case <-s.Context.Done():
@@ -201,10 +201,10 @@ func (d *duty) thaw(prepared Prepared) {
 		// may belong to a thaw that the guard began earlier.
 		d.undo(prepared)
 		cause := prepared.Cause() // empty if this node stops before the thaw is complete
-		own = cause != "" && causeOf(cause) != fsm.ThawAsked
+		own = cause != "" && causeOf(cause) != schema.ThawAsked
 	}
 	cause, reason := d.ended()
-	r := fsm.OrderReport{State: fsm.PartThawed, Cause: cause}
+	r := schema.OrderReport{State: schema.PartThawed, Cause: cause}
 	if own {
 		r.Cause = causeOf(prepared.Cause())
 		if err := prepared.Err(); err != nil {
@@ -217,18 +217,18 @@ func (d *duty) thaw(prepared Prepared) {
 
 // causeOf translates the result of [Prepared.Cause]. Both "guard" and "failed" become ThawGuard;
 // [Prepared.Err] has the details.
-func causeOf(s string) fsm.ThawCause {
+func causeOf(s string) schema.ThawCause {
 	switch s {
 	case "deadline":
-		return fsm.ThawDeadline
+		return schema.ThawDeadline
 	case "asked":
-		return fsm.ThawAsked
+		return schema.ThawAsked
 	case "quorum":
-		return fsm.ThawQuorum
+		return schema.ThawQuorum
 	case "local":
-		return fsm.ThawLocal
+		return schema.ThawLocal
 	}
-	return fsm.ThawGuard
+	return schema.ThawGuard
 }
 
 func (d *duty) prepare() (Prepared, error) {
@@ -261,7 +261,7 @@ func (d *duty) awaitClosed(list []<-chan struct{}) {
 }
 
 // preparedBefore returns the prepareTold channels of the orders before id.
-func (s *Duties) preparedBefore(id fsm.OrderID) (list []<-chan struct{}) {
+func (s *Duties) preparedBefore(id schema.OrderID) (list []<-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range s.duties {
@@ -283,7 +283,7 @@ func (d *duty) awaitEarlierFrozen() {
 
 // frozenBefore returns the freezeDone channels of the orders before id. It leaves out
 // the orders for which some node is not ready yet.
-func (s *Duties) frozenBefore(id fsm.OrderID) (list []<-chan struct{}) {
+func (s *Duties) frozenBefore(id schema.OrderID) (list []<-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range s.duties {
@@ -345,7 +345,7 @@ func (d *duty) undo(prepared Prepared) {
 }
 
 // setReport hands a report to the goroutine that sends reports to the table.
-func (d *duty) setReport(r fsm.OrderReport) {
+func (d *duty) setReport(r schema.OrderReport) {
 	r.Order, r.Node, r.Text = d.order, d.inc, oneLine(r.Text)
 	d.mu.Lock()
 	d.latest = &r
@@ -374,10 +374,10 @@ func (d *duty) report() {
 			r := *d.latest
 			d.mu.Unlock()
 			res, err := s.Submit(s.Context, r)
-			if err == nil && res.Code == fsm.Refused {
+			if err == nil && res.Code == schema.Refused {
 				s.Log.Error("the cluster refused this node's report about an order", "order", d.order, "report", r, "reason", res.Reason)
 			}
-			if err == nil && r.State >= fsm.PartFailed {
+			if err == nil && r.State >= schema.PartFailed {
 				return
 			}
 			if err == nil {
@@ -393,7 +393,7 @@ func (d *duty) report() {
 	}
 }
 
-// oneLine replaces control characters and invalid UTF-8, and cuts the text to fsm.MaxOrderText bytes.
+// oneLine replaces control characters and invalid UTF-8, and cuts the text to schema.MaxOrderText bytes.
 func oneLine(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
@@ -401,8 +401,8 @@ func oneLine(s string) string {
 		}
 		return r
 	}, strings.ToValidUTF8(strings.TrimSpace(s), "?"))
-	if len(s) > fsm.MaxOrderText {
-		s = strings.ToValidUTF8(s[:fsm.MaxOrderText-3], "") + "..."
+	if len(s) > schema.MaxOrderText {
+		s = strings.ToValidUTF8(s[:schema.MaxOrderText-3], "") + "..."
 	}
 	return s
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // fakeFreeze is a freeze that ends when Thaw succeeds. To imitate a freeze that had ended by
@@ -41,30 +41,30 @@ func TestNodeReportsWhyItThawed(t *testing.T) {
 		s := New(Config{Log: hclog.NewNullLogger(), Context: t.Context(), Locks: func(string) *TaskLocks { return nil }})
 		for _, c := range []struct {
 			end  fakeFreeze
-			want fsm.ThawCause
+			want schema.ThawCause
 			text string
 		}{
-			{fakeFreeze{cause: "asked"}, fsm.ThawAsked, ""},
-			{fakeFreeze{cause: "deadline"}, fsm.ThawDeadline, "because"},
-			{fakeFreeze{cause: "quorum"}, fsm.ThawQuorum, "because"},
-			{fakeFreeze{cause: "guard"}, fsm.ThawGuard, "because"},
-			{fakeFreeze{cause: "failed"}, fsm.ThawGuard, "because"},
+			{fakeFreeze{cause: "asked"}, schema.ThawAsked, ""},
+			{fakeFreeze{cause: "deadline"}, schema.ThawDeadline, "because"},
+			{fakeFreeze{cause: "quorum"}, schema.ThawQuorum, "because"},
+			{fakeFreeze{cause: "guard"}, schema.ThawGuard, "because"},
+			{fakeFreeze{cause: "failed"}, schema.ThawGuard, "because"},
 			// The requested thaw was only slow.
-			{fakeFreeze{cause: "asked", failures: 2}, fsm.ThawAsked, ""},
+			{fakeFreeze{cause: "asked", failures: 2}, schema.ThawAsked, ""},
 			// Some targets may have thawed before the request.
-			{fakeFreeze{cause: "failed", failures: 2}, fsm.ThawGuard, "because"},
-			{fakeFreeze{cause: "guard", failures: 2}, fsm.ThawGuard, "because"},
-			{fakeFreeze{cause: "deadline", failures: 2}, fsm.ThawDeadline, "because"},
-			{fakeFreeze{cause: "quorum", failures: 2}, fsm.ThawQuorum, "because"},
-			{fakeFreeze{cause: "local", failures: 2}, fsm.ThawLocal, "because"},
+			{fakeFreeze{cause: "failed", failures: 2}, schema.ThawGuard, "because"},
+			{fakeFreeze{cause: "guard", failures: 2}, schema.ThawGuard, "because"},
+			{fakeFreeze{cause: "deadline", failures: 2}, schema.ThawDeadline, "because"},
+			{fakeFreeze{cause: "quorum", failures: 2}, schema.ThawQuorum, "because"},
+			{fakeFreeze{cause: "local", failures: 2}, schema.ThawLocal, "because"},
 		} {
-			d := newDuty(s, &fsm.Order{ID: 99}, 1)
+			d := newDuty(s, &schema.Order{ID: 99}, 1)
 			s.mu.Lock()
-			d.end(fsm.ThawAsked)
+			d.end(schema.ThawAsked)
 			s.mu.Unlock()
 			c.end.done = make(chan struct{})
 			d.thaw(&c.end)
-			if r := d.latest; r.State != fsm.PartThawed || r.Cause != c.want || r.Text != c.text {
+			if r := d.latest; r.State != schema.PartThawed || r.Cause != c.want || r.Text != c.text {
 				t.Errorf("cause %s: got report %+v, want %v, %q", c.end.cause, r, c.want, c.text)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -23,7 +23,7 @@ type TaskLocks struct {
 // Table is the lock table as executors use it.
 type Table interface {
 	TaskHolds(ctx context.Context, q HoldQuery) ([]TaskHold, error)
-	Submit(ctx context.Context, c fsm.Command) (fsm.Result, error)
+	Submit(ctx context.Context, c schema.Command) (schema.Result, error)
 	Host() string // this host's name, as its clients send it
 	Place() liveness.Place
 	Closed() bool // the node has stopped, and answers no more requests
@@ -57,11 +57,11 @@ type TaskHold struct {
 type HoldQuery struct {
 	Place       liveness.Place // of the executor
 	Lock, Owner string
-	ID          fsm.RequestID
+	ID          schema.RequestID
 }
 
 // Selects reports whether the query asks for the hold.
-func (q HoldQuery) Selects(h *fsm.Hold) bool {
+func (q HoldQuery) Selects(h *schema.Hold) bool {
 	switch {
 	case q.Lock != "":
 		return slices.Contains(h.Locks, q.Lock)
@@ -71,12 +71,12 @@ func (q HoldQuery) Selects(h *fsm.Hold) bool {
 	return q.isHere(h)
 }
 
-func (q HoldQuery) isHere(h *fsm.Hold) bool {
+func (q HoldQuery) isHere(h *schema.Hold) bool {
 	return q.Place.Counts(h.Process) || q.Place.Outlived(h.Process)
 }
 
 // Describe describes a hold to the executor that asks.
-func (q HoldQuery) Describe(h *fsm.Hold) TaskHold {
+func (q HoldQuery) Describe(h *schema.Hold) TaskHold {
 	i := TaskHold{
 		Fence: uint64(h.Fence), Locks: h.Locks, Owner: h.Owner, Mode: h.Mode.String(),
 		Host: h.Process.Host, PID: int(h.Process.PID), Start: h.Process.Start, Here: q.isHere(h),
@@ -111,7 +111,7 @@ func (l *TaskLocks) find(ctx context.Context, q HoldQuery) ([]TaskHold, error) {
 // hold is over, or it is already suspended by another user or for another file. After any
 // other error, the outcome is unknown, and Suspend may be called again.
 func (l *TaskLocks) Suspend(ctx context.Context, fence uint64, file, id string) error {
-	return l.submitChecked(ctx, fence, fsm.Suspend{Fence: fsm.Fence(fence), By: l.By, Context: file, ContextID: id})
+	return l.submitChecked(ctx, fence, schema.Suspend{Fence: schema.Fence(fence), By: l.By, Context: file, ContextID: id})
 }
 
 // Ended tells the table that the job of a suspended hold no longer runs, so that another node
@@ -122,15 +122,15 @@ func (l *TaskLocks) Ended(ctx context.Context, h TaskHold) error {
 	if h.By != "" {
 		by = h.By
 	}
-	return l.submitChecked(ctx, h.Fence, fsm.Suspend{
-		Fence: fsm.Fence(h.Fence), By: by, Context: h.Context, ContextID: h.ContextID, Ended: true,
+	return l.submitChecked(ctx, h.Fence, schema.Suspend{
+		Fence: schema.Fence(h.Fence), By: by, Context: h.Context, ContextID: h.ContextID, Ended: true,
 	})
 }
 
 // Runs tells the table that the process of a resumed hold now runs. If the process ends between
 // [TaskLocks.Resume] and this call, the table suspends the hold again.
 func (l *TaskLocks) Runs(ctx context.Context, fence uint64, pid int) error {
-	return l.submitChecked(ctx, fence, fsm.Renew{Owner: l.restartOwner(pid), Fence: fsm.Fence(fence)})
+	return l.submitChecked(ctx, fence, schema.Renew{Owner: l.restartOwner(pid), Fence: schema.Fence(fence)})
 }
 
 // restartOwner returns the owner for the hold of a restarted job.
@@ -139,14 +139,14 @@ func (l *TaskLocks) restartOwner(pid int) string {
 }
 
 // submitChecked proposes a command whose result is only success or refusal.
-func (l *TaskLocks) submitChecked(ctx context.Context, fence uint64, c fsm.Command) error {
+func (l *TaskLocks) submitChecked(ctx context.Context, fence uint64, c schema.Command) error {
 	res, err := l.submitUntilAnswered(ctx, c)
 	switch {
 	case err != nil:
 		return err
-	case res.Code == fsm.NotHeld:
+	case res.Code == schema.NotHeld:
 		return api.Refusal(fmt.Sprintf("the hold with fence %d is over", fence))
-	case res.Code == fsm.Refused:
+	case res.Code == schema.Refused:
 		return api.Refusal(res.Reason)
 	}
 	return nil
@@ -161,18 +161,18 @@ func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int
 	if err != nil {
 		return 0, fmt.Errorf("identify process %d: %w", pid, err)
 	}
-	c := fsm.Resume{
-		Fence: fsm.Fence(fence), ContextID: id, By: l.By, Owner: l.restartOwner(pid),
-		Process: fsm.Process{Host: l.Table.Host(), PID: int32(pid), Start: p.Start, Boot: pidprobe.Here()}, Autounlock: true,
+	c := schema.Resume{
+		Fence: schema.Fence(fence), ContextID: id, By: l.By, Owner: l.restartOwner(pid),
+		Process: schema.Process{Host: l.Table.Host(), PID: int32(pid), Start: p.Start, Boot: pidprobe.Here()}, Autounlock: true,
 	}
 	rand.Read(c.ID[:])
 	res, err := l.submitUntilAnswered(ctx, c)
 	switch {
 	case err != nil:
 		return 0, err
-	case res.Code == fsm.Granted:
+	case res.Code == schema.Granted:
 		return uint64(res.Fence), nil
-	case res.Code != fsm.NotHeld:
+	case res.Code != schema.NotHeld:
 		return 0, api.Refusal(res.Reason)
 	}
 	// NotHeld may be the answer to a retry: the first attempt succeeded, but its answer was lost.
@@ -188,7 +188,7 @@ func (l *TaskLocks) Resume(ctx context.Context, fence uint64, id string, pid int
 }
 
 // submitUntilAnswered proposes a command until it is answered, or ctx ends.
-func (l *TaskLocks) submitUntilAnswered(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+func (l *TaskLocks) submitUntilAnswered(ctx context.Context, c schema.Command) (schema.Result, error) {
 	for {
 		res, err := l.Table.Submit(ctx, c)
 		if err == nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxFinished is how many finished orders a node remembers, so that a late message cannot start
@@ -22,7 +22,7 @@ const askPause = 20 * time.Millisecond
 
 // MaxWords is the largest number of questions (see [Word]) that a node may send to the leader in one
 // request. A node asks one question per order, and MaxWords is larger than the limit on open orders.
-const MaxWords = 16 * fsm.MaxOpenOrders
+const MaxWords = 16 * schema.MaxOpenOrders
 
 // Config is what Duties need from their node.
 type Config struct {
@@ -34,10 +34,10 @@ type Config struct {
 	Executor Executor        // nil: every order is refused
 	Locks    func(by string) *TaskLocks
 
-	Incarnation   func() fsm.Incarnation // of the node; 0 if it has none
+	Incarnation   func() schema.Incarnation // of the node; 0 if it has none
 	LeaderChanged func() <-chan struct{}
 	Ask           func(context.Context, []Word) error // asks the leader for the states of orders
-	Submit        func(context.Context, fsm.Command) (fsm.Result, error)
+	Submit        func(context.Context, schema.Command) (schema.Result, error)
 }
 
 // Duties are a node's parts of the orders in the table.
@@ -55,8 +55,8 @@ type Duties struct {
 	Config
 
 	mu           sync.Mutex
-	duties       map[fsm.OrderID]*duty
-	finished     []fsm.OrderID // finished orders, in ascending order
+	duties       map[schema.OrderID]*duty
+	finished     []schema.OrderID // finished orders, in ascending order
 	stopping     bool
 	idle         chan struct{} // closed when stopping, and no duty is left
 	lastAnswered time.Time     // when this node sent the last question that the leader has answered
@@ -68,12 +68,12 @@ type Duties struct {
 
 // New makes Duties for a node that has no part in any order yet.
 func New(c Config) *Duties {
-	return &Duties{Config: c, duties: make(map[fsm.OrderID]*duty), idle: make(chan struct{}), heard: make(chan struct{})}
+	return &Duties{Config: c, duties: make(map[schema.OrderID]*duty), idle: make(chan struct{}), heard: make(chan struct{})}
 }
 
 // Note updates the duties from those events that concern an order. If there are any, it wakes the
 // callers that wait on Heard.
-func (s *Duties) Note(events []fsm.Event) {
+func (s *Duties) Note(events []schema.Event) {
 	some := false
 	for _, e := range events {
 		if e.OfOrder() {
@@ -110,7 +110,7 @@ func (s *Duties) Heard() <-chan struct{} {
 
 // Learn updates this node's duty from the state of an order. If the node does not have this
 // duty yet, Learn begins it.
-func (s *Duties) Learn(o *fsm.Order) {
+func (s *Duties) Learn(o *schema.Order) {
 	inc := s.Incarnation()
 	if inc == 0 {
 		return
@@ -122,7 +122,7 @@ func (s *Duties) Learn(o *fsm.Order) {
 		return
 	}
 	p := o.Part(inc)
-	if p == nil || p.State >= fsm.PartFailed || o.State == fsm.OrderClosed {
+	if p == nil || p.State >= schema.PartFailed || o.State == schema.OrderClosed {
 		return
 	}
 	if _, done := slices.BinarySearch(s.finished, o.ID); done {
@@ -132,7 +132,7 @@ func (s *Duties) Learn(o *fsm.Order) {
 	s.duties[o.ID] = d
 	d.learn(o.State, o)
 	if s.stopping {
-		d.end(fsm.ThawStopping)
+		d.end(schema.ThawStopping)
 	}
 	if !s.asking {
 		s.asking, s.lastAnswered, s.answered = true, time.Now(), make(chan struct{})
@@ -174,7 +174,7 @@ func (s *Duties) Stop(ctx context.Context) {
 	s.mu.Lock()
 	s.stopping = true
 	for _, d := range s.duties {
-		d.end(fsm.ThawStopping)
+		d.end(schema.ThawStopping)
 	}
 	s.signalIdle()
 	s.mu.Unlock()
@@ -188,9 +188,9 @@ func (s *Duties) Stop(ctx context.Context) {
 // Word is both a question and its answer. A node sets Order and Node to ask for the state of an
 // order, and the leader fills in State.
 type Word struct {
-	Order fsm.OrderID     `json:"order"`
-	Node  fsm.Incarnation `json:"node"`
-	State fsm.OrderState  `json:"state"`
+	Order schema.OrderID     `json:"order"`
+	Node  schema.Incarnation `json:"node"`
+	State schema.OrderState  `json:"state"`
 }
 
 // questions returns a question for each duty. If there are no duties, it clears s.asking, and
@@ -283,7 +283,7 @@ func (s *Duties) thawWithoutLeader() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, d := range s.duties {
-		d.end(fsm.ThawQuorum)
+		d.end(schema.ThawQuorum)
 	}
 	s.lastAnswered, s.answered = time.Now(), make(chan struct{})
 }
@@ -298,14 +298,14 @@ func (s *Duties) leaderAnswered() <-chan struct{} {
 // Pending helps the leader to send an open order in state s to its nodes. The result "kind" is the
 // event to send. The result "waits" selects the nodes: given the state of a node's part, it reports
 // whether the order still waits for that node to act or to report.
-func Pending(s fsm.OrderState) (kind fsm.EventKind, waits func(fsm.PartState) bool) {
+func Pending(s schema.OrderState) (kind schema.EventKind, waits func(schema.PartState) bool) {
 	switch s {
-	case fsm.OrderPreparing:
-		return fsm.EventOrderOpened, func(p fsm.PartState) bool { return p == fsm.PartPreparing }
-	case fsm.OrderFreezing:
-		return fsm.EventOrderFreezing, func(p fsm.PartState) bool { return p == fsm.PartReady }
-	case fsm.OrderThawing:
-		return fsm.EventOrderEnded, func(p fsm.PartState) bool { return p < fsm.PartFailed }
+	case schema.OrderPreparing:
+		return schema.EventOrderOpened, func(p schema.PartState) bool { return p == schema.PartPreparing }
+	case schema.OrderFreezing:
+		return schema.EventOrderFreezing, func(p schema.PartState) bool { return p == schema.PartReady }
+	case schema.OrderThawing:
+		return schema.EventOrderEnded, func(p schema.PartState) bool { return p < schema.PartFailed }
 	}
-	return fsm.EventOrderFrozen, func(fsm.PartState) bool { return false }
+	return schema.EventOrderFrozen, func(schema.PartState) bool { return false }
 }

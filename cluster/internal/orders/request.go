@@ -5,26 +5,26 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // defaultTimeout is the timeout of an order whose request does not give one.
-const defaultTimeout = fsm.Millis(60_000)
+const defaultTimeout = schema.Millis(60_000)
 
 // OpenCommand turns a request into a command for the table.
-func OpenCommand(r api.OrderRequest, by string) (fsm.OrderOpen, error) {
-	c := fsm.OrderOpen{
+func OpenCommand(r api.OrderRequest, by string) (schema.OrderOpen, error) {
+	c := schema.OrderOpen{
 		By: by, Action: r.Action, Spec: r.Spec, Nodes: r.Nodes, AllNodes: r.All,
-		Within: fsm.Millis(r.WithinMS), Attached: r.Attached, Fence: fsm.Fence(r.Fence), ReleaseLock: r.ReleaseLock,
+		Within: schema.Millis(r.WithinMS), Attached: r.Attached, Fence: schema.Fence(r.Fence), ReleaseLock: r.ReleaseLock,
 	}
 	rand.Read(c.Nonce[:])
 	switch {
 	case r.TimeoutMS == 0:
 		c.Timeout = defaultTimeout
 	case r.TimeoutMS > 0:
-		c.Timeout = fsm.Millis(r.TimeoutMS)
+		c.Timeout = schema.Millis(r.TimeoutMS)
 	}
-	if err := fsm.Validate(c); err != nil {
+	if err := schema.Validate(c); err != nil {
 		return c, api.Refusal(err.Error())
 	}
 	return c, nil

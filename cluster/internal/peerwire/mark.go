@@ -3,7 +3,7 @@ package peerwire
 import (
 	"encoding/binary"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // MaxMark is the largest size of an encoded Mark, in bytes.
@@ -16,7 +16,7 @@ type Mark struct {
 
 	// LastOfNode is like Last, but also counts the events for the clients of an incarnation. Both are
 	// zero if the server does not know the agent's incarnation.
-	Node       fsm.Incarnation
+	Node       schema.Incarnation
 	LastOfNode uint64
 }
 

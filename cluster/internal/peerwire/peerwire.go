@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -42,10 +42,10 @@ const (
 	FrameGivenUp      = 'g' // an incarnation of the node that the leader has ended
 	FrameSuspects     = 'S' // as JSON: ids of agents that have no connection, and answer no ping in gossip
 	FrameOrders       = 'd' // events of orders in which the node has a part; other nodes' parts are left out
-	FrameAnchorQuery  = 'q' // id, []fsm.Fence as JSON: which of them are anchored at the agent?
-	FrameCommandQuery = 'c' // id, []fsm.Process as JSON: what are their command lines?
-	FrameHolderQuery  = 'H' // id, []fsm.Fence as JSON: how long ago did their clients speak?
-	FrameTieQuery     = 'T' // id, []fsm.Fence as JSON: only leaders of format 14 ask, and the answer is empty
+	FrameAnchorQuery  = 'q' // id, []schema.Fence as JSON: which of them are anchored at the agent?
+	FrameCommandQuery = 'c' // id, []schema.Process as JSON: what are their command lines?
+	FrameHolderQuery  = 'H' // id, []schema.Fence as JSON: how long ago did their clients speak?
+	FrameTieQuery     = 'T' // id, []schema.Fence as JSON: only leaders of format 14 ask, and the answer is empty
 	FrameSightQuery   = 'K' // id, []tie.Key as JSON: what has the node seen of these ties?
 	FrameSignQuery    = 'G' // id, []hosts.Sought as JSON: what does the agent hear of these hosts?
 	FrameReportQuery  = 's' // id, {}: what is the node's api.Status?
@@ -70,14 +70,14 @@ type Hello struct {
 	Host     string         `json:"host"`
 	Agent    bool           `json:"agent,omitempty"`
 	Version  string         `json:"version"`
-	Format   uint64         `json:"format,omitempty"` // its fsm.LatestFormat; the first release omits it
+	Format   uint64         `json:"format,omitempty"` // its schema.LatestFormat; the first release omits it
 	Place    liveness.Place `json:"place"`
 
 	Ports []transport.Watcher `json:"ports,omitempty"` // where the processes of Place get their anchors
 
-	Computer fsm.Computer `json:"computer,omitzero"`
-	Watches  bool         `json:"watches,omitempty"` // the node knows FrameWatch
-	Marks    bool         `json:"marks,omitempty"`   // the node wants FrameMark
+	Computer schema.Computer `json:"computer,omitzero"`
+	Watches  bool            `json:"watches,omitempty"` // the node knows FrameWatch
+	Marks    bool            `json:"marks,omitempty"`   // the node wants FrameMark
 }
 
 // Welcome describes the server that answers. Boot changes with every start of that node's
@@ -115,12 +115,12 @@ const (
 	AskStatus      = 's' // StatusQuery -> fsm result
 	AskTable       = 't' // whether a stale table will do -> snapshot of the table
 	AskClaimStates = 'k' // []pending.ClaimState -> the same list, filled in from the table
-	AskEnded       = 'e' // fsm.Fence -> fsm.Cause: why that hold has ended
+	AskEnded       = 'e' // schema.Fence -> schema.Cause: why that hold has ended
 	AskVoters      = 'o' // -> ids of the servers with a vote
-	AskDead        = 'd' // fsm.Process: a client reports that this process has ended
+	AskDead        = 'd' // schema.Process: a client reports that this process has ended
 	AskOwned       = 'c' // liveness.Place -> []liveness.Hold: Autounlock holds and waiters of processes at that place
-	AskAnchors     = 'n' // []fsm.Fence -> those of them that are anchored at the node
-	AskWrites      = 'W' // []fsm.Fence -> []liveness.Writes: those of them that end only after a sync
+	AskAnchors     = 'n' // []schema.Fence -> those of them that are anchored at the node
+	AskWrites      = 'W' // []schema.Fence -> []liveness.Writes: those of them that end only after a sync
 	AskInvite      = 'v' // Invitation to form a new cluster
 	AskHealth      = 'h' // -> logState: the state of the disk and of the log
 	AskReport      = 'p' // name of a node -> api.Status
@@ -133,7 +133,7 @@ const (
 	AskObstacles   = 'O' // []view.Concern -> a list of view.Obstacle for each
 	AskFormat      = 'a' // -> the format that the cluster uses
 	AskEvents      = 'q' // agentfeed.Query -> agentfeed.Batch
-	AskWatchers    = 'g' // fsm.Process -> []transport.Watcher: the ports of the nodes that watch it
+	AskWatchers    = 'g' // schema.Process -> []transport.Watcher: the ports of the nodes that watch it
 
 	AskTransfer = 'f' // transferQuery -> adminReply; answered by the leader
 	AskRemove   = 'r' // removeQuery -> adminReply; answered by the leader
@@ -180,14 +180,14 @@ type Invitation struct {
 var ErrGarbage = errors.New("another node sent data that this node cannot read")
 
 // AppendAnswer appends one answer of a FrameResults.
-func AppendAnswer(dst []byte, ask fsm.Ask, res fsm.Result) []byte {
+func AppendAnswer(dst []byte, ask schema.Ask, res schema.Result) []byte {
 	dst = binary.AppendUvarint(dst, uint64(ask.Node))
 	dst = binary.AppendUvarint(dst, ask.Seq)
-	return fsm.AppendResult(dst, res)
+	return schema.AppendResult(dst, res)
 }
 
 // EachAnswer calls f for every answer in a FrameResults.
-func EachAnswer(b []byte, f func(fsm.Ask, fsm.Result)) error {
+func EachAnswer(b []byte, f func(schema.Ask, schema.Result)) error {
 	for len(b) > 0 {
 		node, n := binary.Uvarint(b)
 		if n <= 0 {
@@ -197,21 +197,21 @@ func EachAnswer(b []byte, f func(fsm.Ask, fsm.Result)) error {
 		if k <= 0 {
 			return ErrGarbage
 		}
-		res, rest, err := fsm.DecodeResult(b[n+k:])
+		res, rest, err := schema.DecodeResult(b[n+k:])
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrGarbage, err)
 		}
 		b = rest
-		f(fsm.Ask{Node: fsm.Incarnation(node), Seq: seq}, res)
+		f(schema.Ask{Node: schema.Incarnation(node), Seq: seq}, res)
 	}
 	return nil
 }
 
 // DecodeEvents decodes a FrameEvents or a FrameOrders.
-func DecodeEvents(b []byte) ([]fsm.Event, error) {
-	var events []fsm.Event
+func DecodeEvents(b []byte) ([]schema.Event, error) {
+	var events []schema.Event
 	for len(b) > 0 {
-		e, rest, err := fsm.DecodeEvent(b)
+		e, rest, err := schema.DecodeEvent(b)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrGarbage, err)
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // refusingRoute leads to a node that refuses all commands until begin is called.
@@ -17,7 +17,7 @@ type refusingRoute struct {
 	refused  int
 }
 
-func (r *refusingRoute) Send(fsm.Proposal) {
+func (r *refusingRoute) Send(schema.Proposal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.accepts {
@@ -59,10 +59,10 @@ func (r *refusingRoute) await(t *testing.T, what string, count *int) {
 // the command must reach the new leader.
 func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
 	pending := New("n")
-	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
+	pending.Answer(schema.Ask{}, schema.Result{Node: 1})
 	before, next := &refusingRoute{pending: pending}, &refusingRoute{pending: pending}
 	pending.SetRoute(before)
-	pending.Add(&Call{Command: fsm.Tick{}})
+	pending.Add(&Call{Command: schema.Tick{}})
 	before.await(t, "refused", &before.refused)
 	// After a refusal, pending pauses before it retries. During that pause the route changes, and
 	// the new route refuses the command too.
@@ -78,13 +78,13 @@ func TestACommandIsSentAgainByTheNextRoute(t *testing.T) {
 // requests, and mistake their answers for answers to new requests.
 func TestLateAnswerToJoinIsIgnored(t *testing.T) {
 	pending := New("n")
-	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
+	pending.Answer(schema.Ask{}, schema.Result{Node: 1})
 	pending.GivenUp(1)
-	pending.Answer(fsm.Ask{}, fsm.Result{Node: 1})
+	pending.Answer(schema.Ask{}, schema.Result{Node: 1})
 	if inc := pending.Incarnation(); inc != 0 {
 		t.Errorf("got incarnation %d, want 0: it is over", inc)
 	}
-	pending.Answer(fsm.Ask{}, fsm.Result{Node: 2})
+	pending.Answer(schema.Ask{}, schema.Result{Node: 2})
 	if inc := pending.Incarnation(); inc != 2 {
 		t.Errorf("got incarnation %d, want 2", inc)
 	}

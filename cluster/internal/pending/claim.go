@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Claim is a client's request for locks and the hold that may follow. It exists from the
@@ -13,32 +13,32 @@ import (
 // Requests.mu guards its fields.
 type Claim struct {
 	pending     *Requests
-	request     fsm.Acquire // if attach is true, only Owner is set
-	made        time.Time   // when the request arrived
-	attach      bool        // AttachedClaim made this claim; the existing hold must stay even if its Renew is refused
-	ask         fsm.Ask     // identifies the latest request; changes when the request gets a new number
-	notify      func(fsm.Event)
-	earlyEvents []fsm.Event   // events that came before the answer to the request
-	fence       fsm.Fence     // the hold's fence, or 0 if this node has seen no grant
-	renewed     bool          // the latest request is a Renew, so withdrawing it would not end the hold
-	sent        uint64        // ClaimState.Sent, for resumeCall
-	noticed     bool          // the client has been told that its hold is ending
-	givesWay    fsm.Ending    // the latest request to give way that the client has got; another may follow an fsm.Stay
-	called      fsm.Millis    // the time of the latest EventRollCall
-	ended       bool          // the client gets no more events
-	cancelled   bool          // the client has gone or given up, so the request is undone
-	undone      chan struct{} // made when undo queues a Withdraw, and closed when that is answered
+	request     schema.Acquire // if attach is true, only Owner is set
+	made        time.Time      // when the request arrived
+	attach      bool           // AttachedClaim made this claim; the existing hold must stay even if its Renew is refused
+	ask         schema.Ask     // identifies the latest request; changes when the request gets a new number
+	notify      func(schema.Event)
+	earlyEvents []schema.Event // events that came before the answer to the request
+	fence       schema.Fence   // the hold's fence, or 0 if this node has seen no grant
+	renewed     bool           // the latest request is a Renew, so withdrawing it would not end the hold
+	sent        uint64         // ClaimState.Sent, for resumeCall
+	noticed     bool           // the client has been told that its hold is ending
+	givesWay    schema.Ending  // the latest request to give way that the client has got; another may follow an schema.Stay
+	called      schema.Millis  // the time of the latest EventRollCall
+	ended       bool           // the client gets no more events
+	cancelled   bool           // the client has gone or given up, so the request is undone
+	undone      chan struct{}  // made when undo queues a Withdraw, and closed when that is answered
 }
 
 // NewClaim returns the claim for a Call with an Acquire. notify gets the claim's events, and must not
 // block.
-func (p *Requests) NewClaim(notify func(fsm.Event)) *Claim {
+func (p *Requests) NewClaim(notify func(schema.Event)) *Claim {
 	return &Claim{pending: p, made: time.Now(), notify: notify}
 }
 
 // AttachedClaim is NewClaim for a Renew that attaches to an existing hold.
-func (p *Requests) AttachedClaim(owner string, fence fsm.Fence, notify func(fsm.Event)) *Claim {
-	return &Claim{pending: p, request: fsm.Acquire{Owner: owner}, attach: true, fence: fence, notify: notify}
+func (p *Requests) AttachedClaim(owner string, fence schema.Fence, notify func(schema.Event)) *Claim {
+	return &Claim{pending: p, request: schema.Acquire{Owner: owner}, attach: true, fence: fence, notify: notify}
 }
 
 // Cancel undoes the request, because its client has gone or given up. A waiter is withdrawn. If the
@@ -55,7 +55,7 @@ func (c *Claim) Cancel() {
 	c.cancelled = true
 	open := pending.open[c.ask.Seq]
 	switch sent := open != nil && open.Claim == c; {
-	case c.ask == (fsm.Ask{}):
+	case c.ask == (schema.Ask{}):
 		return // the request has no number yet, and is never sent
 	case sent && open.repeated:
 		return // an earlier copy may have taken effect; after the answer, updateClaim undoes both copies
@@ -111,11 +111,11 @@ func (p *Requests) undo(c *Claim) {
 	}
 	undone := make(chan struct{})
 	c.undone = undone
-	p.unnumbered = append(p.unnumbered, &Call{Command: fsm.Withdraw{Ask: c.ask}, Finish: func(fsm.Ask, fsm.Result) { close(undone) }})
+	p.unnumbered = append(p.unnumbered, &Call{Command: schema.Withdraw{Ask: c.ask}, Finish: func(schema.Ask, schema.Result) { close(undone) }})
 }
 
 // Ask returns the number of the claim's latest request.
-func (c *Claim) Ask() fsm.Ask {
+func (c *Claim) Ask() schema.Ask {
 	c.pending.mu.Lock()
 	defer c.pending.mu.Unlock()
 	return c.ask
@@ -141,15 +141,15 @@ func (p *Requests) endClaim(c *Claim) {
 }
 
 // updateClaim updates a claim from the answer to its request.
-func (p *Requests) updateClaim(open *Call, res fsm.Result) {
+func (p *Requests) updateClaim(open *Call, res schema.Result) {
 	c := open.Claim
 	switch {
 	case c.ended:
-		if c.cancelled && res.Code != fsm.Busy && res.Code != fsm.NotHeld {
+		if c.cancelled && res.Code != schema.Busy && res.Code != schema.NotHeld {
 			p.undo(c)
 		}
 		return
-	case res.Code == fsm.Refused && open.sent > 1 && !c.renewed && !c.attach:
+	case res.Code == schema.Refused && open.sent > 1 && !c.renewed && !c.attach:
 		// The request was sent more than once. A leader can refuse one copy without writing to the log.
 		// A copy that went to an earlier leader may be granted all the same, so withdraw the request.
 		p.undo(c)
@@ -158,9 +158,9 @@ func (p *Requests) updateClaim(open *Call, res fsm.Result) {
 		c.keepEvent(c.endingEvent(res.Fence, res.Locks, res.Ending))
 	}
 	switch res.Code {
-	case fsm.Granted:
+	case schema.Granted:
 		c.fence = res.Fence
-	case fsm.Queued, fsm.Done:
+	case schema.Queued, schema.Done:
 	default:
 		p.endClaim(c)
 	}
@@ -172,37 +172,37 @@ func (p *Requests) updateClaim(open *Call, res fsm.Result) {
 // If the owner released the hold, the answer is Granted. If the waiter was withdrawn, or the request
 // was superseded, the answer is Queued, and the stored event follows it. In all other cases the client
 // is still waiting, and the request must be resent. The second result is then true.
-func (c *Claim) answerFromEvents() (res fsm.Result, again bool) {
+func (c *Claim) answerFromEvents() (res schema.Result, again bool) {
 	if len(c.earlyEvents) == 0 {
 		return res, true
 	}
 	switch e := c.earlyEvents[len(c.earlyEvents)-1]; {
-	case e.Kind == fsm.EventReleased && e.Cause == fsm.CauseOwner:
-		return fsm.Result{Code: fsm.Granted, Fence: e.Fence, Locks: e.Locks, Slots: e.Slots, Takes: e.Takes}, false
-	case e.Kind == fsm.EventReleased, e.Kind == fsm.EventSuspended, e.Kind == fsm.EventGranted, e.Kind == fsm.EventEnding, e.Kind == fsm.EventDeadlock:
+	case e.Kind == schema.EventReleased && e.Cause == schema.CauseOwner:
+		return schema.Result{Code: schema.Granted, Fence: e.Fence, Locks: e.Locks, Slots: e.Slots, Takes: e.Takes}, false
+	case e.Kind == schema.EventReleased, e.Kind == schema.EventSuspended, e.Kind == schema.EventGranted, e.Kind == schema.EventEnding, e.Kind == schema.EventDeadlock:
 		return res, true
 	default:
-		return fsm.Result{Code: fsm.Queued, Ticket: e.Ticket}, false
+		return schema.Result{Code: schema.Queued, Ticket: e.Ticket}, false
 	}
 }
 
 // endingEvent returns the EventEnding that this node may have missed.
-func (c *Claim) endingEvent(fence fsm.Fence, locks []string, e *fsm.Ending) fsm.Event {
-	return fsm.Event{Kind: fsm.EventEnding, Ask: c.ask, Owner: c.request.Owner, Locks: locks, Fence: fence, Cause: e.Cause, By: e.By, At: e.At}
+func (c *Claim) endingEvent(fence schema.Fence, locks []string, e *schema.Ending) schema.Event {
+	return schema.Event{Kind: schema.EventEnding, Ask: c.ask, Owner: c.request.Owner, Locks: locks, Fence: fence, Cause: e.Cause, By: e.By, At: e.At}
 }
 
 // keepEvent stores an event that came before the answer.
-func (c *Claim) keepEvent(e fsm.Event) {
+func (c *Claim) keepEvent(e schema.Event) {
 	switch e.Kind {
-	case fsm.EventGranted, fsm.EventReleased, fsm.EventSuspended, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventEnding, fsm.EventDeadlock:
+	case schema.EventGranted, schema.EventReleased, schema.EventSuspended, schema.EventWithdrawn, schema.EventSuperseded, schema.EventEnding, schema.EventDeadlock:
 		c.earlyEvents = append(c.earlyEvents, e)
 	}
 }
 
 // applyEarlyEvents applies the events that came before the answer. It returns the events that
 // the client must get.
-func (p *Requests) applyEarlyEvents(c *Claim) []fsm.Event {
-	var tell []fsm.Event
+func (p *Requests) applyEarlyEvents(c *Claim) []schema.Event {
+	var tell []schema.Event
 	for _, e := range c.earlyEvents {
 		if !c.ended && p.applyEvent(c, e) {
 			tell = append(tell, e)
@@ -221,11 +221,11 @@ func (c *Claim) dropEarlyEvents() {
 
 // InAnswer reports whether e is a grant without a wait. A claim needs no such event, because the
 // answer to its request says the same.
-func InAnswer(e *fsm.Event) bool { return e.Kind == fsm.EventGranted && !e.Waited }
+func InAnswer(e *schema.Event) bool { return e.Kind == schema.EventGranted && !e.Waited }
 
 // Deliver passes events to the claims of this node. The same event may come twice, in a
 // message of the leader and from the node's own log. Only the first one has an effect.
-func (p *Requests) Deliver(events []fsm.Event) {
+func (p *Requests) Deliver(events []schema.Event) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	var calls []func()
@@ -235,7 +235,7 @@ func (p *Requests) Deliver(events []fsm.Event) {
 		if e.Ask.Node != p.node || p.node == 0 || InAnswer(e) {
 			continue
 		}
-		if e.Kind == fsm.EventWithdrawn && e.Cause == fsm.CauseNodeGone {
+		if e.Kind == schema.EventWithdrawn && e.Cause == schema.CauseNodeGone {
 			// The leader has ended this node's incarnation. If no command awaits an answer, this event
 			// may be the node's first notice of that.
 			calls = append(calls, p.rejoin()...)
@@ -257,21 +257,21 @@ func (p *Requests) Deliver(events []fsm.Event) {
 }
 
 // applyEvent updates a claim from an event, and reports whether the client must be told.
-func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
+func (p *Requests) applyEvent(c *Claim, e schema.Event) bool {
 	switch e.Kind {
-	case fsm.EventGranted:
+	case schema.EventGranted:
 		if !e.Waited || c.fence != 0 {
 			return false
 		}
 		c.fence = e.Fence
 		return true
-	case fsm.EventDeadlock:
+	case schema.EventDeadlock:
 		return c.fence == 0
-	case fsm.EventRollCall:
+	case schema.EventRollCall:
 		tell := c.fence == 0 && e.At > c.called
 		c.called = max(c.called, e.At)
 		return tell
-	case fsm.EventEnding:
+	case schema.EventEnding:
 		// If the grant was missed, Reconcile delivers it, and then this event.
 		if c.fence == 0 || c.noticed {
 			return false
@@ -280,13 +280,13 @@ func (p *Requests) applyEvent(c *Claim, e fsm.Event) bool {
 			c.noticed = true
 			return true
 		}
-		request := fsm.Ending{Cause: e.Cause, At: e.At}
+		request := schema.Ending{Cause: e.Cause, At: e.At}
 		if request == c.givesWay || e.At < c.givesWay.At {
 			return false
 		}
 		c.givesWay = request
 		return true
-	case fsm.EventReleased, fsm.EventWithdrawn, fsm.EventSuperseded, fsm.EventSuspended:
+	case schema.EventReleased, schema.EventWithdrawn, schema.EventSuperseded, schema.EventSuspended:
 		p.endClaim(c)
 		return true
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // A node joins again, finds that its waiter was granted, and renews the hold. Then the client's
@@ -20,8 +21,8 @@ func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 				if when == moves {
 					again := request
 					again.Turn++
-					other := pt.apply(fsm.Proposal{Command: fsm.NodeJoin{Name: "other"}}).Node
-					if res := pt.apply(fsm.Proposal{Ask: fsm.Ask{Node: other, Seq: 1}, Floor: 1, Command: again}); res.Code != fsm.Granted {
+					other := pt.apply(schema.Proposal{Command: schema.NodeJoin{Name: "other"}}).Node
+					if res := pt.apply(schema.Proposal{Ask: schema.Ask{Node: other, Seq: 1}, Floor: 1, Command: again}); res.Code != schema.Granted {
 						t.Fatalf("the other node got %v, want a grant", res.Code)
 					}
 				}
@@ -53,21 +54,21 @@ func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 // The leader fails before it answers a renewal that attaches to a hold. Before the next leader gets the second
 // copy, another node's renewal takes the hold over, or the hold ends. Only the latter is a loss.
 func TestRepeatedRenewalReportsOnlyATrueLoss(t *testing.T) {
-	attach := fsm.Renew{Owner: amy.Owner, Fence: 1, Attach: true}
+	attach := schema.Renew{Owner: amy.Owner, Fence: 1, Attach: true}
 	for _, c := range []struct {
 		name      string
-		meanwhile fsm.Command
+		meanwhile schema.Command
 		rejoins   bool // the node renews by itself, and not for a client's RENEW
 		want      []string
 	}{
 		{"taken over", attach, false, []string{"answer done"}},
-		{"ended", fsm.Break{Locks: amy.Locks, Now: true}, false, []string{"answer not-held"}},
+		{"ended", schema.Break{Locks: amy.Locks, Now: true}, false, []string{"answer not-held"}},
 		{"taken over after a rejoin", attach, true, nil},
-		{"ended after a rejoin", fsm.Break{Locks: amy.Locks, Now: true}, true, []string{"released 1"}},
+		{"ended after a rejoin", schema.Break{Locks: amy.Locks, Now: true}, true, []string{"released 1"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			pt := newTableTest(t)
-			pt.apply(fsm.Proposal{Command: fsm.UseFormat{Format: fsm.LatestFormat}})
+			pt.apply(schema.Proposal{Command: schema.UseFormat{Format: schema.LatestFormat}})
 			pt.pending.SetRoute(pt.route)
 			pt.pending.Add(&Call{Command: amy, Claim: pt.pending.NewClaim(pt.notify)})
 			pt.serve()
@@ -78,13 +79,13 @@ func TestRepeatedRenewalReportsOnlyATrueLoss(t *testing.T) {
 				table[0].ReadFrom(pt.table)
 				pt.pending.Reconcile(table)
 			} else {
-				pt.pending.Add(&Call{Command: attach, Claim: pt.pending.AttachedClaim(amy.Owner, 1, pt.notify), Finish: func(_ fsm.Ask, res fsm.Result) {
+				pt.pending.Add(&Call{Command: attach, Claim: pt.pending.AttachedClaim(amy.Owner, 1, pt.notify), Finish: func(_ schema.Ask, res schema.Result) {
 					pt.told = append(pt.told, "answer "+res.Code.String())
 				}})
 			}
 			pt.apply(pt.route.take()[0])
-			other := pt.apply(fsm.Proposal{Command: fsm.NodeJoin{Name: "other"}}).Node
-			pt.apply(fsm.Proposal{Ask: fsm.Ask{Node: other, Seq: 1}, Floor: 1, Command: c.meanwhile})
+			other := pt.apply(schema.Proposal{Command: schema.NodeJoin{Name: "other"}}).Node
+			pt.apply(schema.Proposal{Ask: schema.Ask{Node: other, Seq: 1}, Floor: 1, Command: c.meanwhile})
 			pt.pending.SetRoute(pt.route)
 			pt.serve()
 			if !slices.Equal(pt.told, c.want) {
@@ -104,8 +105,8 @@ func newTableTest(t *testing.T) tableTest {
 	return tableTest{&pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}, fsm.New()}
 }
 
-func (pt tableTest) apply(p fsm.Proposal) fsm.Result {
-	return pt.table.Apply(fsm.Entry{Proposals: []fsm.Proposal{p}}).Results[0]
+func (pt tableTest) apply(p schema.Proposal) schema.Result {
+	return pt.table.Apply(schema.Entry{Proposals: []schema.Proposal{p}}).Results[0]
 }
 
 // serve answers all proposals, also those that the answers cause.
@@ -120,10 +121,10 @@ func (pt tableTest) serve() {
 // A node that has joined again renews its holds. That renewal can be late too.
 func TestRejoinedNodeLeavesAHoldThatHasMovedMeanwhile(t *testing.T) {
 	pt := newTableTest(t)
-	pt.apply(fsm.Proposal{Command: fsm.UseFormat{Format: fsm.LatestFormat}})
+	pt.apply(schema.Proposal{Command: schema.UseFormat{Format: schema.LatestFormat}})
 	pt.pending.SetRoute(pt.route)
-	var told fsm.EventKind
-	pt.pending.Add(&Call{Command: amy, Claim: pt.pending.NewClaim(func(e fsm.Event) { told = e.Kind })})
+	var told schema.EventKind
+	pt.pending.Add(&Call{Command: amy, Claim: pt.pending.NewClaim(func(e schema.Event) { told = e.Kind })})
 	pt.serve()
 	pt.event(evNodeGone, pt.pending.node, 99)
 	pt.serve()
@@ -131,11 +132,11 @@ func TestRejoinedNodeLeavesAHoldThatHasMovedMeanwhile(t *testing.T) {
 	table[0].ReadFrom(pt.table)
 	pt.pending.Reconcile(table)
 	fence := table[0].Fence
-	moved := fsm.Ask{Node: pt.apply(fsm.Proposal{Command: fsm.NodeJoin{Name: "other", Nonce: [16]byte{9}}}).Node, Seq: 1}
-	pt.apply(fsm.Proposal{Ask: moved, Floor: 1, Command: fsm.Renew{Owner: amy.Owner, Fence: fence, Attach: true, Sent: 300}})
+	moved := schema.Ask{Node: pt.apply(schema.Proposal{Command: schema.NodeJoin{Name: "other", Nonce: [16]byte{9}}}).Node, Seq: 1}
+	pt.apply(schema.Proposal{Ask: moved, Floor: 1, Command: schema.Renew{Owner: amy.Owner, Fence: fence, Attach: true, Sent: 300}})
 	pt.serve()
 	got := pt.table.Hold(fence).Ask
-	if got != moved || told != fsm.EventSuperseded {
+	if got != moved || told != schema.EventSuperseded {
 		t.Errorf("the hold is at %v, and the former connection hears %v; want %v, and no loss", got, told, moved)
 	}
 }

@@ -3,7 +3,7 @@ package pending
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxReturning is how many returning waiters of a node are unanswered at a time. After a restart or an
@@ -13,11 +13,11 @@ const maxReturning = 64
 // IsUrgent reports whether a command concerns the hold of a running job. Under overload it passes other commands, at
 // its node and at the leader. That is safe because it names granted holds, which no command that it passes can make.
 // Urgent commands keep their order among themselves, so a Renew still undoes an earlier HangUp or NoteGone.
-func IsUrgent(command fsm.Command) bool {
+func IsUrgent(command schema.Command) bool {
 	switch c := command.(type) {
-	case fsm.Renew, fsm.RenewHolds, fsm.HangUp, fsm.NoteGone, fsm.Move, fsm.Stay, fsm.Output, fsm.KeptBy, fsm.NoteOutside, fsm.NoteCheckpoint, fsm.NoteWarning:
+	case schema.Renew, schema.RenewHolds, schema.HangUp, schema.NoteGone, schema.Move, schema.Stay, schema.Output, schema.KeptBy, schema.NoteOutside, schema.NoteCheckpoint, schema.NoteWarning:
 		return true
-	case fsm.Release:
+	case schema.Release:
 		return c.Fence != 0
 	}
 	return false
@@ -25,11 +25,11 @@ func IsUrgent(command fsm.Command) bool {
 
 // skipsBacklog reports whether a command passes the new requests that wait at its node. No such command depends on
 // an unanswered request. At the leader, it keeps its place unless it is urgent.
-func skipsBacklog(command fsm.Command) bool {
+func skipsBacklog(command schema.Command) bool {
 	switch command.(type) {
-	case fsm.OrderOpen, fsm.OrderReport, fsm.OrderEnd: // jobs stay frozen meanwhile
+	case schema.OrderOpen, schema.OrderReport, schema.OrderEnd: // jobs stay frozen meanwhile
 		return true
-	case fsm.NodeReturned: // without it, this node's waiters can cause a failover too early
+	case schema.NodeReturned: // without it, this node's waiters can cause a failover too early
 		return true
 	}
 	return IsUrgent(command)
@@ -47,7 +47,7 @@ const (
 // limit tells a waiter that asks again for its place from other requests. Such a waiter can pass other commands, and
 // they can pass it. That is safe only for a request with a turn, by which the table recognizes a late copy.
 func (c *Call) limit() limit {
-	a, ok := c.Command.(fsm.Acquire)
+	a, ok := c.Command.(schema.Acquire)
 	switch {
 	case !ok || c.Claim == nil || c.Claim.ended:
 		return noLimit

@@ -22,7 +22,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/pace"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxOpen is the size of the send window, which begins at the oldest unanswered command. Commands
@@ -42,14 +42,14 @@ const ResendPause = 20 * time.Millisecond
 // A Route carries commands to the present leader: directly if this node leads, or else over the
 // link to the leader. Send must not block, and must not call back into Requests.
 type Route interface {
-	Send(p fsm.Proposal)
+	Send(p schema.Proposal)
 }
 
 // Call is a command that has not been sent yet, or has not been answered yet.
 type Call struct {
-	Command fsm.Command
-	Claim   *Claim                            // set for an Acquire, and for a Renew with Attach
-	Finish  func(ask fsm.Ask, res fsm.Result) // called at most once, with only notifyMu locked; must not block
+	Command schema.Command
+	Claim   *Claim                                  // set for an Acquire, and for a Renew with Attach
+	Finish  func(ask schema.Ask, res schema.Result) // called at most once, with only notifyMu locked; must not block
 
 	// Stalled, if not nil, is signalled when the command has no route to a leader. It needs a buffer.
 	Stalled chan<- struct{}
@@ -77,28 +77,28 @@ type Requests struct {
 	notifyMu sync.Mutex
 
 	mu           sync.Mutex
-	route        Route              // the route to the leader, or nil
-	noRouteSince time.Time          // when route became nil; zero while there is a route
-	node         fsm.Incarnation    // this node's incarnation; 0 until the node has joined
-	past         fsm.Incarnation    // the last incarnation of this node that has ended
-	next         uint64             // the number of the next command
-	floor        uint64             // all commands with lower numbers are answered
-	open         map[uint64]*Call   // the commands that have a number and no answer yet, by number
-	unnumbered   []*Call            // commands that cannot be sent yet: the node has no incarnation, or too many are open
-	held         []*Call            // returning waiters that wait for one of the others to be answered
-	returning    int                // the returning waiters in open
-	backlog      []*Call            // a request that waits for window, and all later commands that must not pass it
-	window       pace.Window        // for the other requests in open
-	claims       map[uint64]*Claim  // the claims of this incarnation, by the number of their latest request
-	pastClaims   map[fsm.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
-	reconcileDue chan struct{}      // see ReconcileDue
-	resendSet    bool               // a timer will send the open commands again, if the route is still resendRoute
+	route        Route                 // the route to the leader, or nil
+	noRouteSince time.Time             // when route became nil; zero while there is a route
+	node         schema.Incarnation    // this node's incarnation; 0 until the node has joined
+	past         schema.Incarnation    // the last incarnation of this node that has ended
+	next         uint64                // the number of the next command
+	floor        uint64                // all commands with lower numbers are answered
+	open         map[uint64]*Call      // the commands that have a number and no answer yet, by number
+	unnumbered   []*Call               // commands that cannot be sent yet: the node has no incarnation, or too many are open
+	held         []*Call               // returning waiters that wait for one of the others to be answered
+	returning    int                   // the returning waiters in open
+	backlog      []*Call               // a request that waits for window, and all later commands that must not pass it
+	window       pace.Window           // for the other requests in open
+	claims       map[uint64]*Claim     // the claims of this incarnation, by the number of their latest request
+	pastClaims   map[schema.Ask]*Claim // the claims of earlier incarnations, until they are compared with the table
+	reconcileDue chan struct{}         // see ReconcileDue
+	resendSet    bool                  // a timer will send the open commands again, if the route is still resendRoute
 	resendRoute  Route
 }
 
 // New returns the requests of the node with this name. The node joins when it gets its first route.
 func New(name string) *Requests {
-	p := &Requests{name: name, noRouteSince: time.Now(), pastClaims: make(map[fsm.Ask]*Claim), reconcileDue: make(chan struct{}, 1)}
+	p := &Requests{name: name, noRouteSince: time.Now(), pastClaims: make(map[schema.Ask]*Claim), reconcileDue: make(chan struct{}, 1)}
 	p.reset()
 	return p
 }
@@ -119,7 +119,7 @@ func (p *Requests) Add(c *Call) {
 }
 
 // AddIfRoom is Add for a command for which nothing waits. It drops the command if the node already keeps maxOpen others.
-func (p *Requests) AddIfRoom(command fsm.Command) {
+func (p *Requests) AddIfRoom(command schema.Command) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.open)+len(p.unnumbered)+len(p.held)+len(p.backlog) < maxOpen {
@@ -128,10 +128,10 @@ func (p *Requests) AddIfRoom(command fsm.Command) {
 }
 
 func (p *Requests) add(c *Call) {
-	if a, ok := c.Command.(fsm.Acquire); ok && c.Claim != nil {
+	if a, ok := c.Command.(schema.Acquire); ok && c.Claim != nil {
 		c.Claim.request = a
 	}
-	if _, isFailure := c.Command.(fsm.GiveUp); isFailure {
+	if _, isFailure := c.Command.(schema.GiveUp); isFailure {
 		c.failed = time.Now()
 	}
 	if p.route == nil {
@@ -164,7 +164,7 @@ func (p *Requests) number() {
 		p.next++
 		p.open[c.seq] = c
 		if c.Claim != nil {
-			c.Claim.ask = fsm.Ask{Node: p.node, Seq: c.seq}
+			c.Claim.ask = schema.Ask{Node: p.node, Seq: c.seq}
 			if !c.Claim.ended {
 				p.claims[c.seq] = c.Claim
 			}
@@ -189,7 +189,7 @@ func (p *Requests) Abandon(c *Call) {
 func (p *Requests) dropExpired() {
 	now := time.Now()
 	expired := func(c *Call) bool {
-		failure, _ := c.Command.(fsm.GiveUp)
+		failure, _ := c.Command.(schema.GiveUp)
 		return failure.Lost && now.Sub(c.failed) > lostNoteLife
 	}
 	p.unnumbered, p.backlog = slices.DeleteFunc(p.unnumbered, expired), slices.DeleteFunc(p.backlog, expired)
@@ -208,17 +208,17 @@ func (p *Requests) send(c *Call) {
 	command := c.Command
 	switch {
 	case c.Claim != nil && !c.Claim.attach:
-		command = fsm.Aged(command, fsm.Millis(time.Since(c.Claim.made).Milliseconds()))
+		command = schema.Aged(command, schema.Millis(time.Since(c.Claim.made).Milliseconds()))
 	case !c.failed.IsZero():
-		command = fsm.Aged(command, fsm.Millis(time.Since(c.failed).Milliseconds()))
+		command = schema.Aged(command, schema.Millis(time.Since(c.failed).Milliseconds()))
 	}
 	c.sent++
-	p.route.Send(fsm.Proposal{Ask: fsm.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})
+	p.route.Send(schema.Proposal{Ask: schema.Ask{Node: p.node, Seq: c.seq}, Floor: p.floor, Command: command})
 }
 
 func (p *Requests) sendJoin() {
 	if p.route != nil {
-		p.route.Send(fsm.Proposal{Command: fsm.NodeJoin{Name: p.name, Nonce: p.nonce}})
+		p.route.Send(schema.Proposal{Command: schema.NodeJoin{Name: p.name, Nonce: p.nonce}})
 	}
 }
 
@@ -290,7 +290,7 @@ func (p *Requests) resendLater() {
 }
 
 // Answer passes the result of a command to the function that waits for it.
-func (p *Requests) Answer(ask fsm.Ask, res fsm.Result) {
+func (p *Requests) Answer(ask schema.Ask, res schema.Result) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	p.mu.Lock()
@@ -308,8 +308,8 @@ func (p *Requests) Answer(ask fsm.Ask, res fsm.Result) {
 // then finish the answered call, and run the functions, which pass on events that came before the result.
 // There is no answered call if the command has to be sent again, if it was already answered, or if the
 // answer is for an earlier incarnation.
-func (p *Requests) handleAnswer(ask fsm.Ask, res *fsm.Result) (answered *Call, tell []func()) {
-	if ask == (fsm.Ask{}) {
+func (p *Requests) handleAnswer(ask schema.Ask, res *schema.Result) (answered *Call, tell []func()) {
+	if ask == (schema.Ask{}) {
 		p.joined(*res)
 		return nil, nil
 	}
@@ -318,16 +318,16 @@ func (p *Requests) handleAnswer(ask fsm.Ask, res *fsm.Result) (answered *Call, t
 		return nil, nil
 	}
 	switch {
-	case res.Code == fsm.Stranger: // the table has ended this node's incarnation
+	case res.Code == schema.Stranger: // the table has ended this node's incarnation
 		c.sent-- // this copy had no effect
 		return nil, p.rejoin()
-	case res.Code == fsm.Stale:
+	case res.Code == schema.Stale:
 		// The table thinks that this node already has the answer. Only a bug in this file could cause
 		// that. Resend the command under a new number, so that it is at least not lost.
 		c.repeated = true
 		p.renumber(c)
 		return nil, nil
-	case res.Code == fsm.Done && c.acquires():
+	case res.Code == schema.Done && c.acquires():
 		// The request was sent twice. The first copy was granted or queued, but its hold or
 		// waiter has ended since then. The client has not been told any of this.
 		var again bool
@@ -335,7 +335,7 @@ func (p *Requests) handleAnswer(ask fsm.Ask, res *fsm.Result) (answered *Call, t
 			p.renumber(c)
 			return nil, nil
 		}
-	case res.Code == fsm.NotHeld && c.attaches() && c.sent > 1:
+	case res.Code == schema.NotHeld && c.attaches() && c.sent > 1:
 		// A second copy also gets this answer if another request has only taken the hold over since the
 		// first one. The client would end a job that still has its lock, so ask anew.
 		c.sent = 0
@@ -358,23 +358,23 @@ func (p *Requests) handleAnswer(ask fsm.Ask, res *fsm.Result) (answered *Call, t
 
 // acquires reports whether the command is a request for locks whose client still waits.
 func (c *Call) acquires() bool {
-	_, ok := c.Command.(fsm.Acquire)
+	_, ok := c.Command.(schema.Acquire)
 	return ok && c.Claim != nil && !c.Claim.ended
 }
 
 // attaches reports whether the command is a Renew with Attach whose client still waits.
 func (c *Call) attaches() bool {
-	_, ok := c.Command.(fsm.Renew)
+	_, ok := c.Command.(schema.Renew)
 	return ok && c.Claim != nil && !c.Claim.ended
 }
 
 // Unsure reports whether the outcome of a Release or Break is unknown. Suppose that the answer to the
 // first copy was lost, and rejoin has sent a second copy under a new number. If that copy gets NotHeld,
 // the hold has ended, but the node cannot tell whether the first copy ended it.
-func (c *Call) Unsure(res fsm.Result) bool {
+func (c *Call) Unsure(res schema.Result) bool {
 	switch c.Command.(type) {
-	case fsm.Release, fsm.Break:
-		return res.Code == fsm.NotHeld && c.repeated
+	case schema.Release, schema.Break:
+		return res.Code == schema.NotHeld && c.repeated
 	}
 	return false
 }
@@ -399,7 +399,7 @@ func (p *Requests) renumber(c *Call) {
 
 // joined handles the answer to a request to join. The answer has this node's new incarnation. A
 // late answer to an earlier request is ignored: the incarnation in it has already ended.
-func (p *Requests) joined(res fsm.Result) {
+func (p *Requests) joined(res schema.Result) {
 	if p.node != 0 || res.Node != 0 && res.Node <= p.past {
 		return
 	}
@@ -413,7 +413,7 @@ func (p *Requests) joined(res fsm.Result) {
 
 // GivenUp handles the leader's notice that the incarnation inc has ended (see rejoin). Without the
 // notice, an idle node would join again only at its next request, and so delay that request.
-func (p *Requests) GivenUp(inc fsm.Incarnation) {
+func (p *Requests) GivenUp(inc schema.Incarnation) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	var tell []func()
@@ -453,8 +453,8 @@ func (p *Requests) rejoin() (tell []func()) {
 			c.Claim.dropEarlyEvents()
 		} else if c.sent > 0 {
 			c.repeated = true
-			if b, ok := c.Command.(fsm.Break); ok && b.Fence == 0 {
-				tell = append(tell, func() { c.Finish(fsm.Ask{}, fsm.Result{Code: fsm.Refused, Reason: perhapsBroken}) })
+			if b, ok := c.Command.(schema.Break); ok && b.Fence == 0 {
+				tell = append(tell, func() { c.Finish(schema.Ask{}, schema.Result{Code: schema.Refused, Reason: perhapsBroken}) })
 				continue
 			}
 		}
@@ -490,7 +490,7 @@ func (p *Requests) Idle() bool {
 }
 
 // Incarnation returns this node's incarnation, or 0 while the node has not joined.
-func (p *Requests) Incarnation() fsm.Incarnation {
+func (p *Requests) Incarnation() schema.Incarnation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.node
@@ -498,11 +498,11 @@ func (p *Requests) Incarnation() fsm.Incarnation {
 
 // State is a copy of the state of Requests, for tests of a whole node.
 type State struct {
-	Next       fsm.Ask // identifies the next command
-	Floor      uint64  // all commands with lower numbers are answered
-	Open       []Call  // the commands that have a number and no answer yet
-	Unnumbered int     // how many commands cannot be sent yet
-	Claims     int     // how many claims this incarnation has
+	Next       schema.Ask // identifies the next command
+	Floor      uint64     // all commands with lower numbers are answered
+	Open       []Call     // the commands that have a number and no answer yet
+	Unnumbered int        // how many commands cannot be sent yet
+	Claims     int        // how many claims this incarnation has
 	HasRoute   bool
 }
 
@@ -511,7 +511,7 @@ func (p *Requests) State() State {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := State{
-		Next: fsm.Ask{Node: p.node, Seq: p.next}, Floor: p.floor,
+		Next: schema.Ask{Node: p.node, Seq: p.next}, Floor: p.floor,
 		Unnumbered: len(p.unsent()), Claims: len(p.claims), HasRoute: p.route != nil,
 	}
 	for _, seq := range p.openSeqs() {

@@ -9,23 +9,23 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // recordingRoute records the commands that are sent over it.
 type recordingRoute struct {
 	mu  sync.Mutex // needed because timers also call Send
-	got []fsm.Proposal
+	got []schema.Proposal
 }
 
-func (r *recordingRoute) Send(p fsm.Proposal) {
+func (r *recordingRoute) Send(p schema.Proposal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.got = append(r.got, p)
 }
 
 // take returns the commands that were sent since the last call.
-func (r *recordingRoute) take() []fsm.Proposal {
+func (r *recordingRoute) take() []schema.Proposal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	got := r.got
@@ -46,40 +46,42 @@ type pendingTest struct {
 func newPendingTest(t *testing.T) *pendingTest {
 	pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
 	pt.pending.SetRoute(pt.route)
-	pt.wantSent("join", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
+	pt.wantSent("join", schema.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
 	pt.join(7)
 	return pt
 }
 
-func (pt *pendingTest) join(inc fsm.Incarnation) { pt.pending.Answer(fsm.Ask{}, fsm.Result{Node: inc}) }
+func (pt *pendingTest) join(inc schema.Incarnation) {
+	pt.pending.Answer(schema.Ask{}, schema.Result{Node: inc})
+}
 
 // notify records an event for the client.
-func (pt *pendingTest) notify(e fsm.Event) {
+func (pt *pendingTest) notify(e schema.Event) {
 	pt.told = append(pt.told, fmt.Sprintf("%v %d", e.Kind, e.Fence))
 }
 
-var amy = fsm.Acquire{Owner: "amy", ID: fsm.RequestID{1}, Locks: []string{"a"}, Block: true}
+var amy = schema.Acquire{Owner: "amy", ID: schema.RequestID{1}, Locks: []string{"a"}, Block: true}
 
 func (pt *pendingTest) acquire() {
 	pt.claim = pt.pending.NewClaim(pt.notify)
-	pt.pending.Add(&Call{Command: amy, Claim: pt.claim, Finish: func(_ fsm.Ask, res fsm.Result) {
+	pt.pending.Add(&Call{Command: amy, Claim: pt.claim, Finish: func(_ schema.Ask, res schema.Result) {
 		pt.told = append(pt.told, fmt.Sprintf("answer %v %d", res.Code, res.Fence))
 	}})
 }
 
-func (pt *pendingTest) answer(inc fsm.Incarnation, seq uint64, res fsm.Result) {
-	pt.pending.Answer(fsm.Ask{Node: inc, Seq: seq}, res)
+func (pt *pendingTest) answer(inc schema.Incarnation, seq uint64, res schema.Result) {
+	pt.pending.Answer(schema.Ask{Node: inc, Seq: seq}, res)
 }
 
-func (pt *pendingTest) event(e fsm.Event, inc fsm.Incarnation, seq uint64) {
-	e.Ask = fsm.Ask{Node: inc, Seq: seq}
-	pt.pending.Deliver([]fsm.Event{e})
+func (pt *pendingTest) event(e schema.Event, inc schema.Incarnation, seq uint64) {
+	e.Ask = schema.Ask{Node: inc, Seq: seq}
+	pt.pending.Deliver([]schema.Event{e})
 }
 
 // wantSent checks which commands were sent since the last check.
-func (pt *pendingTest) wantSent(when string, commands ...fsm.Command) {
+func (pt *pendingTest) wantSent(when string, commands ...schema.Command) {
 	pt.t.Helper()
-	var got []fsm.Command
+	var got []schema.Command
 	for _, p := range pt.route.take() {
 		got = append(got, p.Command)
 	}
@@ -98,18 +100,18 @@ func (pt *pendingTest) wantTold(when string, told ...string) {
 }
 
 var (
-	evGranted    = fsm.Event{Kind: fsm.EventGranted, Waited: true, Fence: 5, Locks: []string{"a"}}
-	evAtOnce     = fsm.Event{Kind: fsm.EventGranted, Fence: 5, Locks: []string{"a"}}
-	evLimit      = fsm.Event{Kind: fsm.EventReleased, Cause: fsm.CauseLimit, Fence: 5, Locks: []string{"a"}}
-	evReleased   = fsm.Event{Kind: fsm.EventReleased, Cause: fsm.CauseOwner, Fence: 5, Locks: []string{"a"}}
-	evWithdrawn  = fsm.Event{Kind: fsm.EventWithdrawn, Cause: fsm.CauseOwner}
-	evSuperseded = fsm.Event{Kind: fsm.EventSuperseded}
-	evSuspended  = fsm.Event{Kind: fsm.EventSuspended, Fence: 5, Locks: []string{"a"}}
-	evNodeGone   = fsm.Event{Kind: fsm.EventWithdrawn, Cause: fsm.CauseNodeGone}
+	evGranted    = schema.Event{Kind: schema.EventGranted, Waited: true, Fence: 5, Locks: []string{"a"}}
+	evAtOnce     = schema.Event{Kind: schema.EventGranted, Fence: 5, Locks: []string{"a"}}
+	evLimit      = schema.Event{Kind: schema.EventReleased, Cause: schema.CauseLimit, Fence: 5, Locks: []string{"a"}}
+	evReleased   = schema.Event{Kind: schema.EventReleased, Cause: schema.CauseOwner, Fence: 5, Locks: []string{"a"}}
+	evWithdrawn  = schema.Event{Kind: schema.EventWithdrawn, Cause: schema.CauseOwner}
+	evSuperseded = schema.Event{Kind: schema.EventSuperseded}
+	evSuspended  = schema.Event{Kind: schema.EventSuspended, Fence: 5, Locks: []string{"a"}}
+	evNodeGone   = schema.Event{Kind: schema.EventWithdrawn, Cause: schema.CauseNodeGone}
 
-	resGranted = fsm.Result{Code: fsm.Granted, Fence: 5, Locks: []string{"a"}}
-	resQueued  = fsm.Result{Code: fsm.Queued, Ticket: 3}
-	resDone    = fsm.Result{Code: fsm.Done}
+	resGranted = schema.Result{Code: schema.Granted, Fence: 5, Locks: []string{"a"}}
+	resQueued  = schema.Result{Code: schema.Queued, Ticket: 3}
+	resDone    = schema.Result{Code: schema.Done}
 )
 
 // TestEventsMayArriveBeforeTheAnswer delivers the events of a request before its answer. This
@@ -117,23 +119,23 @@ var (
 func TestEventsMayArriveBeforeTheAnswer(t *testing.T) {
 	tests := []struct {
 		name   string
-		events []fsm.Event
-		answer fsm.Result
+		events []schema.Event
+		answer schema.Result
 		told   []string
 		again  bool // the node sends the request again, as a new one
 	}{
-		{"granted", []fsm.Event{evGranted}, resQueued, []string{"answer queued 0", "granted 5"}, false},
-		{"granted, and the answer says granted", []fsm.Event{evGranted}, resGranted, []string{"answer granted 5"}, false},
-		{"every event comes twice", []fsm.Event{evGranted, evGranted, evLimit, evLimit}, resQueued, []string{"answer queued 0", "granted 5", "released 5"}, false},
-		{"granted and ended, and the answer says granted", []fsm.Event{evAtOnce, evLimit}, resGranted, []string{"answer granted 5", "released 5"}, false},
-		{"released by its owner", []fsm.Event{evAtOnce, evReleased}, resDone, []string{"answer granted 5", "released 5"}, false},
-		{"withdrawn by its owner", []fsm.Event{evWithdrawn}, resDone, []string{"answer queued 0", "withdrawn 0"}, false},
-		{"superseded", []fsm.Event{evAtOnce, evSuperseded}, resDone, []string{"answer queued 0", "superseded 0"}, false},
-		{"suspended", []fsm.Event{evGranted, evSuspended}, resQueued, []string{"answer queued 0", "granted 5", "suspended 5"}, false},
-		{"granted at once and suspended, before the client heard of it", []fsm.Event{evAtOnce, evSuspended}, resDone, nil, true},
-		{"granted at once and ended, before the client heard of it", []fsm.Event{evAtOnce, evLimit}, resDone, nil, true},
-		{"granted after a wait and ended, before the client heard of it", []fsm.Event{evGranted, evLimit}, resDone, nil, true},
-		{"ended, but the event has not arrived", []fsm.Event{evGranted}, resDone, nil, true},
+		{"granted", []schema.Event{evGranted}, resQueued, []string{"answer queued 0", "granted 5"}, false},
+		{"granted, and the answer says granted", []schema.Event{evGranted}, resGranted, []string{"answer granted 5"}, false},
+		{"every event comes twice", []schema.Event{evGranted, evGranted, evLimit, evLimit}, resQueued, []string{"answer queued 0", "granted 5", "released 5"}, false},
+		{"granted and ended, and the answer says granted", []schema.Event{evAtOnce, evLimit}, resGranted, []string{"answer granted 5", "released 5"}, false},
+		{"released by its owner", []schema.Event{evAtOnce, evReleased}, resDone, []string{"answer granted 5", "released 5"}, false},
+		{"withdrawn by its owner", []schema.Event{evWithdrawn}, resDone, []string{"answer queued 0", "withdrawn 0"}, false},
+		{"superseded", []schema.Event{evAtOnce, evSuperseded}, resDone, []string{"answer queued 0", "superseded 0"}, false},
+		{"suspended", []schema.Event{evGranted, evSuspended}, resQueued, []string{"answer queued 0", "granted 5", "suspended 5"}, false},
+		{"granted at once and suspended, before the client heard of it", []schema.Event{evAtOnce, evSuspended}, resDone, nil, true},
+		{"granted at once and ended, before the client heard of it", []schema.Event{evAtOnce, evLimit}, resDone, nil, true},
+		{"granted after a wait and ended, before the client heard of it", []schema.Event{evGranted, evLimit}, resDone, nil, true},
+		{"ended, but the event has not arrived", []schema.Event{evGranted}, resDone, nil, true},
 		{"ended, and no event has arrived", nil, resDone, nil, true},
 	}
 	for _, tt := range tests {
@@ -166,46 +168,46 @@ func TestEventsMayArriveBeforeTheAnswer(t *testing.T) {
 // the holds that the table still has. If a hold has ended, or a hold or waiter has moved to
 // another node, it tells the client.
 func TestRejoinedNodeResumesItsRequests(t *testing.T) {
-	attach := fsm.Renew{Owner: "amy", Fence: 5, Attach: true}
-	undo := fsm.Withdraw{Ask: fsm.Ask{Node: 7, Seq: 1}}
+	attach := schema.Renew{Owner: "amy", Fence: 5, Attach: true}
+	undo := schema.Withdraw{Ask: schema.Ask{Node: 7, Seq: 1}}
 	waits := func(pt *pendingTest) { pt.acquire(); pt.answer(7, 1, resQueued); pt.event(evNodeGone, 7, 1) }
 	holds := func(pt *pendingTest) { pt.acquire(); pt.answer(7, 1, resGranted); pt.event(evNodeGone, 7, 99) }
 	tests := []struct {
 		name  string
 		do    func(pt *pendingTest) // happens before the node joins again
 		table ClaimState            // the state of the claim in the table when the node joins again
-		again []fsm.Command         // sent under the new incarnation
-		then  fsm.Result            // the answer to the first of them
+		again []schema.Command      // sent under the new incarnation
+		then  schema.Result         // the answer to the first of them
 		told  []string
-		after []fsm.Command // sent after that answer
+		after []schema.Command // sent after that answer
 	}{
-		{"a wait", waits, ClaimState{}, []fsm.Command{amy}, resGranted, []string{"answer queued 0", "granted 5"}, nil},
-		{"a wait that was granted meanwhile", waits, ClaimState{Fence: 5, Locks: []string{"a"}}, []fsm.Command{attach}, resDone, []string{"answer queued 0", "granted 5"}, nil},
+		{"a wait", waits, ClaimState{}, []schema.Command{amy}, resGranted, []string{"answer queued 0", "granted 5"}, nil},
+		{"a wait that was granted meanwhile", waits, ClaimState{Fence: 5, Locks: []string{"a"}}, []schema.Command{attach}, resDone, []string{"answer queued 0", "granted 5"}, nil},
 		{"a wait that has moved to another node", waits, ClaimState{TakenOver: true}, nil, resDone, []string{"answer queued 0", "superseded 0"}, nil},
 		{
 			"a wait that is refused when it is sent again", waits,
 			ClaimState{},
-			[]fsm.Command{amy},
-			fsm.Result{Code: fsm.Refused, Reason: "no"},
+			[]schema.Command{amy},
+			schema.Result{Code: schema.Refused, Reason: "no"},
 			[]string{"answer queued 0", "withdrawn 0"},
 			nil,
 		},
-		{"a hold", holds, ClaimState{Fence: 5}, []fsm.Command{attach}, resDone, []string{"answer granted 5"}, nil},
+		{"a hold", holds, ClaimState{Fence: 5}, []schema.Command{attach}, resDone, []string{"answer granted 5"}, nil},
 		{"a hold that has ended", holds, ClaimState{}, nil, resDone, []string{"answer granted 5", "released 5"}, nil},
 		{"a hold that has moved to another node", holds, ClaimState{TakenOver: true}, nil, resDone, []string{"answer granted 5", "superseded 5"}, nil},
 		{
 			"a hold that ends before the node attaches to it", holds,
 			ClaimState{Fence: 5},
-			[]fsm.Command{attach},
-			fsm.Result{Code: fsm.NotHeld},
+			[]schema.Command{attach},
+			schema.Result{Code: schema.NotHeld},
 			[]string{"answer granted 5", "released 5"},
 			nil,
 		},
 		{
 			"an unanswered request",
-			func(pt *pendingTest) { pt.acquire(); pt.answer(7, 1, fsm.Result{Code: fsm.Stranger}) },
+			func(pt *pendingTest) { pt.acquire(); pt.answer(7, 1, schema.Result{Code: schema.Stranger}) },
 			ClaimState{},
-			[]fsm.Command{amy},
+			[]schema.Command{amy},
 			resGranted,
 			[]string{"answer granted 5"},
 			nil,
@@ -214,26 +216,26 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			"an unanswered request whose client hangs up meanwhile",
 			func(pt *pendingTest) {
 				pt.acquire()
-				pt.answer(7, 1, fsm.Result{Code: fsm.Stranger})
+				pt.answer(7, 1, schema.Result{Code: schema.Stranger})
 				pt.claim.Cancel()
 			},
 			// The lock may have been granted without the node hearing of it. Only a request with
 			// the same owner and id can find that out.
 			ClaimState{},
-			[]fsm.Command{amy},
+			[]schema.Command{amy},
 			resGranted, nil,
-			[]fsm.Command{fsm.Withdraw{Ask: fsm.Ask{Node: 8, Seq: 1}}},
+			[]schema.Command{schema.Withdraw{Ask: schema.Ask{Node: 8, Seq: 1}}},
 		},
 		{
 			"another request, and a hold",
 			func(pt *pendingTest) {
 				pt.acquire()
 				pt.answer(7, 1, resGranted)
-				pt.pending.Add(&Call{Command: fsm.Tick{}})
-				pt.answer(7, 2, fsm.Result{Code: fsm.Stranger})
+				pt.pending.Add(&Call{Command: schema.Tick{}})
+				pt.answer(7, 2, schema.Result{Code: schema.Stranger})
 			},
 			ClaimState{Fence: 5},
-			[]fsm.Command{fsm.Tick{}, attach},
+			[]schema.Command{schema.Tick{}, attach},
 			resDone,
 			[]string{"answer granted 5"},
 			nil,
@@ -242,7 +244,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			"a wait whose client hangs up meanwhile",
 			func(pt *pendingTest) { waits(pt); pt.claim.Cancel() },
 			ClaimState{},
-			[]fsm.Command{undo},
+			[]schema.Command{undo},
 			resDone,
 			[]string{"answer queued 0"},
 			nil,
@@ -251,7 +253,7 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 			"a hold whose client hangs up meanwhile",
 			func(pt *pendingTest) { holds(pt); pt.claim.Cancel() },
 			ClaimState{Fence: 5},
-			[]fsm.Command{undo},
+			[]schema.Command{undo},
 			resDone,
 			[]string{"answer granted 5"},
 			nil,
@@ -293,26 +295,26 @@ func TestRejoinedNodeResumesItsRequests(t *testing.T) {
 // no hold. The first release may or may not have ended the hold, so the result counts as unsure.
 // If no answer was lost, the same result counts as sure.
 func TestResentReleaseIsUnsure(t *testing.T) {
-	for _, command := range []fsm.Command{fsm.Release{Fence: 5}, fsm.Break{Locks: []string{"a"}, Fence: 5}} {
+	for _, command := range []schema.Command{schema.Release{Fence: 5}, schema.Break{Locks: []string{"a"}, Fence: 5}} {
 		for _, lost := range []bool{false, true} {
 			pt := newPendingTest(t)
 			c := &Call{Command: command}
-			c.Finish = func(_ fsm.Ask, res fsm.Result) {
+			c.Finish = func(_ schema.Ask, res schema.Result) {
 				pt.told = append(pt.told, fmt.Sprintf("answer %v, unsure: %v", res.Code, c.Unsure(res)))
 			}
 			pt.pending.Add(c)
 			pt.wantSent("release", command)
-			inc := fsm.Incarnation(7)
+			inc := schema.Incarnation(7)
 			if lost {
 				pt.pending.SetRoute(pt.route)
 				pt.wantSent("sent again", command)
-				pt.answer(7, 1, fsm.Result{Code: fsm.Stranger})
-				pt.wantSent("given up", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
+				pt.answer(7, 1, schema.Result{Code: schema.Stranger})
+				pt.wantSent("given up", schema.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
 				pt.join(8)
 				pt.wantSent("joined again", command)
 				inc = 8
 			}
-			pt.answer(inc, 1, fsm.Result{Code: fsm.NotHeld})
+			pt.answer(inc, 1, schema.Result{Code: schema.NotHeld})
 			pt.wantTold("in the end", fmt.Sprintf("answer not-held, unsure: %v", lost))
 		}
 	}
@@ -321,19 +323,19 @@ func TestResentReleaseIsUnsure(t *testing.T) {
 // TestBreakOfUnknownEffectIsNotRepeated sends a Break without a fence. If the first copy may have
 // taken effect, the node must not send a second one: it could end the next owner's hold.
 func TestBreakOfUnknownEffectIsNotRepeated(t *testing.T) {
-	command := fsm.Break{Locks: []string{"a"}}
+	command := schema.Break{Locks: []string{"a"}}
 	for _, lost := range []bool{false, true} {
 		pt := newPendingTest(t)
-		pt.pending.Add(&Call{Command: command, Finish: func(_ fsm.Ask, res fsm.Result) {
+		pt.pending.Add(&Call{Command: command, Finish: func(_ schema.Ask, res schema.Result) {
 			pt.told = append(pt.told, fmt.Sprint(res.Code, " ", res.Reason))
 		}})
 		pt.wantSent("break", command)
 		if lost {
 			pt.pending.GivenUp(7)
 		} else {
-			pt.answer(7, 1, fsm.Result{Code: fsm.Stranger}) // the table has refused the only copy
+			pt.answer(7, 1, schema.Result{Code: schema.Stranger}) // the table has refused the only copy
 		}
-		pt.wantSent("given up", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
+		pt.wantSent("given up", schema.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
 		pt.join(8)
 		if lost {
 			pt.wantSent("joined again")
@@ -367,12 +369,12 @@ func TestRenewedHoldIsRequestedAgainAndThenWithdrawn(t *testing.T) {
 		}
 		pt.wantSent("after the answer", amy)
 		pt.answer(8, 2, resGranted)
-		pt.wantSent("in the end", fsm.Withdraw{Ask: fsm.Ask{Node: 8, Seq: 2}})
+		pt.wantSent("in the end", schema.Withdraw{Ask: schema.Ask{Node: 8, Seq: 2}})
 	}
 }
 
 func TestCancelAtEveryStage(t *testing.T) {
-	undo := fsm.Withdraw{Ask: fsm.Ask{Node: 7, Seq: 1}}
+	undo := schema.Withdraw{Ask: schema.Ask{Node: 7, Seq: 1}}
 	t.Run("before it is sent", func(t *testing.T) {
 		pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
 		pt.acquire()
@@ -394,7 +396,7 @@ func TestCancelAtEveryStage(t *testing.T) {
 		pt.answer(7, 2, resDone)
 		pt.wantTold("in all")
 	})
-	for _, stage := range []fsm.Result{resQueued, resGranted} {
+	for _, stage := range []schema.Result{resQueued, resGranted} {
 		t.Run("when "+stage.Code.String(), func(t *testing.T) {
 			pt := newPendingTest(t)
 			pt.acquire()
@@ -435,7 +437,7 @@ func TestCancelAtEveryStage(t *testing.T) {
 		pt.acquire()
 		pt.pending.SetRoute(pt.route)
 		pt.wantSent("twice", amy, amy)
-		pt.answer(7, 1, fsm.Result{Code: fsm.Refused})
+		pt.answer(7, 1, schema.Result{Code: schema.Refused})
 		pt.wantSent("afterwards", undo)
 	})
 }
@@ -445,7 +447,7 @@ func TestCancelAtEveryStage(t *testing.T) {
 func TestReconcileCatchesUpOnMissedEvents(t *testing.T) {
 	tests := []struct {
 		name  string
-		state fsm.Result
+		state schema.Result
 		table ClaimState
 		told  []string
 		again bool
@@ -466,7 +468,7 @@ func TestReconcileCatchesUpOnMissedEvents(t *testing.T) {
 			pt.answer(7, 1, tt.state)
 			pt.told = nil
 			pt.route.take()
-			tt.table.Ask = fsm.Ask{Node: 7, Seq: 1}
+			tt.table.Ask = schema.Ask{Node: 7, Seq: 1}
 			pt.pending.Reconcile([]ClaimState{tt.table, tt.table})
 			pt.wantTold("after reconcile", tt.told...)
 			if tt.again {
@@ -484,20 +486,20 @@ func TestRefusedJoinIsRetried(t *testing.T) {
 		pt := &pendingTest{t: t, pending: New("n"), route: &recordingRoute{}}
 		pt.pending.SetRoute(pt.route)
 		pt.route.take()
-		pt.pending.Answer(fsm.Ask{}, fsm.Result{Code: fsm.Refused, Reason: "too many nodes have joined"})
+		pt.pending.Answer(schema.Ask{}, schema.Result{Code: schema.Refused, Reason: "too many nodes have joined"})
 		time.Sleep(2 * ResendPause)
-		pt.wantSent("after a pause", fsm.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
+		pt.wantSent("after a pause", schema.NodeJoin{Name: "n", Nonce: pt.pending.nonce})
 	})
 }
 
 // TestOpenCommandsAreBounded adds more commands than may be unanswered at once. All are sent,
-// in order. The floor (see fsm.Proposal) is never above the number of an unanswered command.
+// in order. The floor (see schema.Proposal) is never above the number of an unanswered command.
 func TestOpenCommandsAreBounded(t *testing.T) {
 	pt := newPendingTest(t)
 	const all = maxOpen + 1000
 	answered := 0
 	for range all {
-		pt.pending.Add(&Call{Command: fsm.Tick{}, Finish: func(fsm.Ask, fsm.Result) { answered++ }})
+		pt.pending.Add(&Call{Command: schema.Tick{}, Finish: func(schema.Ask, schema.Result) { answered++ }})
 	}
 	next := uint64(1)
 	for next <= all {
@@ -520,8 +522,8 @@ func TestOpenCommandsAreBounded(t *testing.T) {
 
 // A node may learn that a hold is ending from an event, an answer or the table.
 func TestHolderGetsOneNoticeWhicheverMessageIsLost(t *testing.T) {
-	ending := &fsm.Ending{Cause: fsm.CauseBroken, By: "bob"}
-	event := func(pt *pendingTest) { pt.event(fsm.Event{Kind: fsm.EventEnding, Fence: 5}, 7, 1) }
+	ending := &schema.Ending{Cause: schema.CauseBroken, By: "bob"}
+	event := func(pt *pendingTest) { pt.event(schema.Event{Kind: schema.EventEnding, Fence: 5}, 7, 1) }
 	table := func(pt *pendingTest) {
 		list := pt.pending.ClaimStates()
 		list[0].Fence, list[0].Ending = 5, ending
@@ -530,7 +532,7 @@ func TestHolderGetsOneNoticeWhicheverMessageIsLost(t *testing.T) {
 	for name, learn := range map[string]func(*pendingTest){
 		"event":       func(pt *pendingTest) { pt.answer(7, 1, resGranted); event(pt) },
 		"early event": func(pt *pendingTest) { event(pt); pt.answer(7, 1, resGranted) },
-		"answer":      func(pt *pendingTest) { pt.answer(7, 1, fsm.Result{Code: fsm.Granted, Fence: 5, Ending: ending}) },
+		"answer":      func(pt *pendingTest) { pt.answer(7, 1, schema.Result{Code: schema.Granted, Fence: 5, Ending: ending}) },
 		"table":       func(pt *pendingTest) { pt.answer(7, 1, resGranted); table(pt) },
 	} {
 		pt := newPendingTest(t)
@@ -548,8 +550,8 @@ func TestHolderGetsOneNoticeWhicheverMessageIsLost(t *testing.T) {
 func TestRequestThatIsSentAgainKeepsTheDateOfItsCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pt, request := newPendingTest(t), amy
-		request.Call = fsm.Call{Digest: 1, Age: 500}
-		pt.pending.Add(&Call{Command: request, Claim: pt.pending.NewClaim(pt.notify), Finish: func(fsm.Ask, fsm.Result) {}})
+		request.Call = schema.Call{Digest: 1, Age: 500}
+		pt.pending.Add(&Call{Command: request, Claim: pt.pending.NewClaim(pt.notify), Finish: func(schema.Ask, schema.Result) {}})
 		pt.wantSent("at first", request)
 
 		time.Sleep(time.Minute)
@@ -557,7 +559,7 @@ func TestRequestThatIsSentAgainKeepsTheDateOfItsCall(t *testing.T) {
 		request.Call.Age = 60_500
 		pt.wantSent("to a new leader", request)
 
-		pt.answer(7, 1, fsm.Result{Code: fsm.Queued})
+		pt.answer(7, 1, schema.Result{Code: schema.Queued})
 		time.Sleep(time.Minute)
 		pt.pending.Reconcile(pt.pending.ClaimStates())
 		request.Call.Age = 120_500
@@ -569,8 +571,8 @@ func TestRequestThatIsSentAgainKeepsTheDateOfItsCall(t *testing.T) {
 func TestFailureThatWaitsForALeaderKeepsTheDateOfItsCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pt := newPendingTest(t)
-		failure := fsm.GiveUp{Owner: "amy", Locks: []string{"a"}}
-		failure.Call = fsm.Call{Digest: 1, Age: 500}
+		failure := schema.GiveUp{Owner: "amy", Locks: []string{"a"}}
+		failure.Call = schema.Call{Digest: 1, Age: 500}
 		pt.pending.SetRoute(nil)
 		pt.pending.AddIfRoom(failure)
 		for _, age := range []uint32{60_500, 120_500} {
@@ -601,8 +603,8 @@ func TestNoteOfALostWaiterExpiresWhereverItWaits(t *testing.T) {
 				pt := newPendingTest(t)
 				pt.pending.SetRoute(nil)
 				prepare(pt)
-				pt.pending.AddIfRoom(fsm.GiveUp{Owner: "lost", FailedCall: fsm.FailedCall{Lost: true}})
-				pt.pending.AddIfRoom(fsm.GiveUp{Owner: "failed"})
+				pt.pending.AddIfRoom(schema.GiveUp{Owner: "lost", FailedCall: schema.FailedCall{Lost: true}})
+				pt.pending.AddIfRoom(schema.GiveUp{Owner: "failed"})
 				time.Sleep(outage)
 				pt.pending.SetRoute(pt.route)
 				pt.join(8)
@@ -610,9 +612,9 @@ func TestNoteOfALostWaiterExpiresWhereverItWaits(t *testing.T) {
 				for sent := pt.route.take(); len(sent) > 0; sent = pt.route.take() {
 					for _, p := range sent {
 						switch c := p.Command.(type) {
-						case fsm.GiveUp:
+						case schema.GiveUp:
 							got = append(got, c.Owner)
-						case fsm.Acquire:
+						case schema.Acquire:
 							pt.pending.Answer(p.Ask, resQueued)
 						}
 					}

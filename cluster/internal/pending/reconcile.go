@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // ReconcileDue returns a channel that is signalled when claims wait for Reconcile: after MissedEvents, and
@@ -45,21 +46,21 @@ func (p *Requests) ClaimStates() []ClaimState {
 // (Fence is not zero), waiting, or neither. Nodes send ClaimStates to each other as JSON, so the
 // names of the fields must stay.
 type ClaimState struct {
-	Ask   fsm.Ask
-	Known fsm.Fence     // Claim.fence when the list was made
-	Owner string        `json:",omitempty"`
-	ID    fsm.RequestID `json:",omitzero"`
-	Locks []string      `json:",omitempty"` // the locks that are held if Fence is set, or else those that were asked for
+	Ask   schema.Ask
+	Known schema.Fence     // Claim.fence when the list was made
+	Owner string           `json:",omitempty"`
+	ID    schema.RequestID `json:",omitzero"`
+	Locks []string         `json:",omitempty"` // the locks that are held if Fence is set, or else those that were asked for
 
-	Waiting   bool        `json:",omitempty"`
-	Fence     fsm.Fence   `json:",omitempty"`
-	TakenOver bool        `json:"Heir,omitempty"` // a later request with the same Owner and ID has taken over the hold or the place in the queue
-	OnDisk    bool        `json:",omitempty"`     // the hold is suspended: the lock is kept for a job that is on disk
-	Ending    *fsm.Ending `json:",omitempty"`
-	Warned    bool        `json:",omitempty"` // the table has told the waiter of a deadlock
-	Slots     []uint32    `json:",omitempty"`
-	Takes     []uint32    `json:",omitempty"`
-	Sent      uint64      `json:",omitempty"` // see fsm.Machine.AttachSent
+	Waiting   bool           `json:",omitempty"`
+	Fence     schema.Fence   `json:",omitempty"`
+	TakenOver bool           `json:"Heir,omitempty"` // a later request with the same Owner and ID has taken over the hold or the place in the queue
+	OnDisk    bool           `json:",omitempty"`     // the hold is suspended: the lock is kept for a job that is on disk
+	Ending    *schema.Ending `json:",omitempty"`
+	Warned    bool           `json:",omitempty"` // the table has told the waiter of a deadlock
+	Slots     []uint32       `json:",omitempty"`
+	Takes     []uint32       `json:",omitempty"`
+	Sent      uint64         `json:",omitempty"` // see fsm.Machine.AttachSent
 
 	CancelledBy string `json:",omitempty"` // the user who has dropped the waiter
 }
@@ -87,16 +88,16 @@ func (s *ClaimState) ReadFrom(m *fsm.Machine) {
 // end returns the event that ended a request which is no longer in the table. The second result is
 // false if the node never saw a grant and the request was neither superseded nor suspended. The client is
 // then still waiting, so the node must send the request again.
-func (s *ClaimState) end() (kind fsm.EventKind, known bool) {
+func (s *ClaimState) end() (kind schema.EventKind, known bool) {
 	switch {
 	case s.CancelledBy != "":
-		return fsm.EventWithdrawn, true
+		return schema.EventWithdrawn, true
 	case s.TakenOver:
-		return fsm.EventSuperseded, true
+		return schema.EventSuperseded, true
 	case s.OnDisk:
-		return fsm.EventSuspended, true
+		return schema.EventSuspended, true
 	}
-	return fsm.EventReleased, s.Known != 0
+	return schema.EventReleased, s.Known != 0
 }
 
 // Reconcile updates the claims from the table after this node has missed events. That happens
@@ -106,10 +107,10 @@ func (p *Requests) Reconcile(table []ClaimState) {
 	p.notifyMu.Lock()
 	defer p.notifyMu.Unlock()
 	var calls []func()
-	tell := func(c *Claim, kind fsm.EventKind, s ClaimState) {
-		e := fsm.Event{Kind: kind, Waited: kind == fsm.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence, Slots: s.Slots, Takes: s.Takes}
+	tell := func(c *Claim, kind schema.EventKind, s ClaimState) {
+		e := schema.Event{Kind: kind, Waited: kind == schema.EventGranted, Ask: s.Ask, Owner: s.Owner, Locks: s.Locks, Fence: c.fence, Slots: s.Slots, Takes: s.Takes}
 		if s.CancelledBy != "" {
-			e.Cause, e.By = fsm.CauseCancelled, s.CancelledBy
+			e.Cause, e.By = schema.CauseCancelled, s.CancelledBy
 		}
 		calls = append(calls, func() { c.notify(e) })
 	}
@@ -124,10 +125,10 @@ func (p *Requests) Reconcile(table []ClaimState) {
 		}
 		if s.Fence != 0 && c.fence == 0 {
 			c.fence = s.Fence
-			tell(c, fsm.EventGranted, s)
+			tell(c, schema.EventGranted, s)
 		}
 		if s.Warned {
-			tell(c, fsm.EventDeadlock, s)
+			tell(c, schema.EventDeadlock, s)
 		}
 		if s.Ending != nil {
 			if e := c.endingEvent(s.Fence, s.Locks, s.Ending); p.applyEvent(c, e) {
@@ -170,47 +171,47 @@ func (c *Claim) resumeCall() *Call {
 	if c.fence != 0 {
 		c.renewed = true
 		return &Call{
-			Command:  fsm.Renew{Owner: c.request.Owner, Fence: c.fence, Attach: true, Sent: c.sent},
+			Command:  schema.Renew{Owner: c.request.Owner, Fence: c.fence, Attach: true, Sent: c.sent},
 			Claim:    c,
 			repeated: true,
-			Finish: func(_ fsm.Ask, res fsm.Result) {
-				if res.Code != fsm.Done {
-					kind := fsm.EventReleased
-					if res.Code == fsm.NotHeld && res.Reason != "" {
-						kind = fsm.EventSuspended
-					} else if res.Code == fsm.Superseded {
-						kind = fsm.EventSuperseded
+			Finish: func(_ schema.Ask, res schema.Result) {
+				if res.Code != schema.Done {
+					kind := schema.EventReleased
+					if res.Code == schema.NotHeld && res.Reason != "" {
+						kind = schema.EventSuspended
+					} else if res.Code == schema.Superseded {
+						kind = schema.EventSuperseded
 					}
-					c.notify(fsm.Event{Kind: kind, Owner: c.request.Owner, Fence: c.fence})
+					c.notify(schema.Event{Kind: kind, Owner: c.request.Owner, Fence: c.fence})
 				}
 			},
 		}
 	}
 	// The client already has its answer, so it learns of a deadlock from an event.
 	c.request.NoDeadlock = false
-	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask fsm.Ask, res fsm.Result) {
+	return &Call{Command: c.request, Claim: c, repeated: true, Finish: func(ask schema.Ask, res schema.Result) {
 		switch res.Code {
-		case fsm.Granted:
-			c.notify(fsm.Event{Kind: fsm.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence, Slots: res.Slots, Takes: res.Takes})
-		case fsm.Queued:
+		case schema.Granted:
+			c.notify(schema.Event{Kind: schema.EventGranted, Waited: true, Ask: ask, Owner: c.request.Owner, Locks: res.Locks, Fence: res.Fence, Slots: res.Slots, Takes: res.Takes})
+		case schema.Queued:
 			if res.Place > 0 { // the table takes a new waiter for a client in contact, but this one may have gone silent
-				c.notify(fsm.Event{Kind: fsm.EventRollCall, Ask: ask, Owner: c.request.Owner})
+				c.notify(schema.Event{Kind: schema.EventRollCall, Ask: ask, Owner: c.request.Owner})
 			}
 			if res.Reason != "" {
-				c.notify(fsm.Event{Kind: fsm.EventDeadlock, Ask: ask, Owner: c.request.Owner, Cycle: &fsm.Cycle{Text: res.Reason, Locks: res.Locks}})
+				c.notify(schema.Event{Kind: schema.EventDeadlock, Ask: ask, Owner: c.request.Owner, Cycle: &schema.Cycle{Text: res.Reason, Locks: res.Locks}})
 			}
-		case fsm.Skipped:
-			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseSkipped, By: res.Owner, RunExit: res.RunExit})
-		case fsm.Replaced:
-			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseReplaced, By: res.Owner})
-		case fsm.Cancelled:
-			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseCancelled, By: res.Owner})
-		case fsm.NotHeld: // the parent of a waiting part has ended
-			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: fsm.CauseUnreserved})
-		case fsm.Superseded:
-			c.notify(fsm.Event{Kind: fsm.EventSuperseded, Ask: ask, Owner: c.request.Owner})
+		case schema.Skipped:
+			c.notify(schema.Event{Kind: schema.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: schema.CauseSkipped, By: res.Owner, RunExit: res.RunExit})
+		case schema.Replaced:
+			c.notify(schema.Event{Kind: schema.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: schema.CauseReplaced, By: res.Owner})
+		case schema.Cancelled:
+			c.notify(schema.Event{Kind: schema.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: schema.CauseCancelled, By: res.Owner})
+		case schema.NotHeld: // the parent of a waiting part has ended
+			c.notify(schema.Event{Kind: schema.EventWithdrawn, Ask: ask, Owner: c.request.Owner, Cause: schema.CauseUnreserved})
+		case schema.Superseded:
+			c.notify(schema.Event{Kind: schema.EventSuperseded, Ask: ask, Owner: c.request.Owner})
 		default:
-			c.notify(fsm.Event{Kind: fsm.EventWithdrawn, Ask: ask, Owner: c.request.Owner, By: res.Reason})
+			c.notify(schema.Event{Kind: schema.EventWithdrawn, Ask: ask, Owner: c.request.Owner, By: res.Reason})
 		}
 	}}
 }

@@ -3,12 +3,12 @@ package pending
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestRenewalPassesNoCommandThatItUndoes(t *testing.T) {
-	for _, c := range []fsm.Command{fsm.HangUp{}, fsm.NoteGone{}} {
-		if IsUrgent(c) != IsUrgent(fsm.Renew{}) {
+	for _, c := range []schema.Command{schema.HangUp{}, schema.NoteGone{}} {
+		if IsUrgent(c) != IsUrgent(schema.Renew{}) {
 			t.Errorf("a Renew and a %T can change places, so a living holder would count as gone", c)
 		}
 	}

@@ -3,7 +3,7 @@ package pidwatch
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
@@ -35,18 +35,18 @@ func (i identified) Watch(p transport.Watched, tell func(Report)) (stop func()) 
 }
 
 // namedOrigins returns the origins with claims that have this host name, and have named their pid namespace.
-func (d *Directory) namedOrigins(name string) []fsm.Origin {
-	return slices.DeleteFunc(slices.Clone(d.claimed[keyOf(name)]), func(o fsm.Origin) bool {
-		return !fsm.MeansHost(name, o.Host) || ident.ParseBoot(o.Boot).Namespace() == ""
+func (d *Directory) namedOrigins(name string) []schema.Origin {
+	return slices.DeleteFunc(slices.Clone(d.claimed[keyOf(name)]), func(o schema.Origin) bool {
+		return !schema.MeansHost(name, o.Host) || ident.ParseBoot(o.Boot).Namespace() == ""
 	})
 }
 
 // claimants returns a process for each of the origins in which this pid holds or waits.
-func (d *Directory) claimants(origins []fsm.Origin, pid int32) (list []ident.Process) {
+func (d *Directory) claimants(origins []schema.Origin, pid int32) (list []ident.Process) {
 	for _, o := range origins {
 		byPID, known := d.processes[o]
 		if !known && d.Processes != nil {
-			byPID = make(map[int32]fsm.Process)
+			byPID = make(map[int32]schema.Process)
 			for _, p := range d.Processes(o) {
 				byPID[p.PID] = p
 			}
@@ -62,8 +62,8 @@ func (d *Directory) claimants(origins []fsm.Origin, pid int32) (list []ident.Pro
 // atNode returns the Source for a pid, if the name means the connected node b.
 func (d *Directory) atNode(b *boot, name string, pid int32) Source {
 	own, tag := ident.ParseBoot(b.Boot), birth.Tag(b.Boot)
-	origins := slices.DeleteFunc(d.namedOrigins(name), func(o fsm.Origin) bool { return !own.SameKernel(ident.ParseBoot(o.Boot)) })
-	shared := slices.ContainsFunc(origins, func(o fsm.Origin) bool { return o.Boot != b.Boot })
+	origins := slices.DeleteFunc(d.namedOrigins(name), func(o schema.Origin) bool { return !own.SameKernel(ident.ParseBoot(o.Boot)) })
+	shared := slices.ContainsFunc(origins, func(o schema.Origin) bool { return o.Boot != b.Boot })
 	if !shared && own.OnHost() {
 		return b.source
 	}
@@ -84,7 +84,7 @@ func (d *Directory) atNode(b *boot, name string, pid int32) Source {
 // inOwnContainer returns the Source for a pid, if the name is that of a container on a host with a node. Otherwise it returns nil.
 func (d *Directory) inOwnContainer(name string, pid int32) Source {
 	origins := d.namedOrigins(name)
-	if !slices.ContainsFunc(origins, func(o fsm.Origin) bool { return d.hostOf(ident.ParseBoot(o.Boot)) != nil }) {
+	if !slices.ContainsFunc(origins, func(o schema.Origin) bool { return d.hostOf(ident.ParseBoot(o.Boot)) != nil }) {
 		return nil
 	}
 	found := d.claimants(origins, pid)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -23,24 +23,24 @@ func (echo) Watch(p transport.Watched, tell func(Report)) func() {
 }
 
 func TestAPidOfAContainerIsNotTakenForTheHosts(t *testing.T) {
-	claims := map[fsm.Origin][]int32{
+	claims := map[schema.Origin][]int32{
 		{Host: "w1", Boot: "1" + onHost}: {6}, {Host: "w1", Boot: "1/77"}: {7, 8}, {Host: "w1", Boot: "1/78"}: {8},
 		{Host: "pod", Boot: "1/79"}: {7}, {Host: "lone", Boot: "9/77"}: {7},
 		{Host: "w2", Boot: "2/77"}: {7}, {Host: "w2", Boot: "2" + onHost}: {8},
 	}
-	var tallies []fsm.Tally
+	var tallies []schema.Tally
 	for o := range claims {
-		tallies = append(tallies, fsm.Tally{Origin: o})
+		tallies = append(tallies, schema.Tally{Origin: o})
 	}
 	d := NewDirectory(nil, tallies)
-	d.Processes = func(o fsm.Origin) (list []fsm.Process) {
+	d.Processes = func(o schema.Origin) (list []schema.Process) {
 		for _, pid := range claims[o] {
-			list = append(list, fsm.Process{Host: o.Host, Boot: o.Boot, PID: pid, Start: 5})
+			list = append(list, schema.Process{Host: o.Host, Boot: o.Boot, PID: pid, Start: 5})
 		}
 		return list
 	}
-	d.Add(hosts.Uptime{Origin: fsm.Origin{Host: "w1", Boot: "1" + onHost}}, echo{})
-	d.Add(hosts.Uptime{Origin: fsm.Origin{Host: "w2", Boot: "2/77"}}, echo{})
+	d.Add(hosts.Uptime{Origin: schema.Origin{Host: "w1", Boot: "1" + onHost}}, echo{})
+	d.Add(hosts.Uptime{Origin: schema.Origin{Host: "w2", Boot: "2/77"}}, echo{})
 	for _, c := range []struct {
 		host     string
 		pid      int32

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
@@ -21,19 +21,19 @@ type boot struct {
 // A Directory says who answers for a process, at one moment.
 type Directory struct {
 	// Processes, if not nil, returns the processes of an origin that hold or wait with autounlock.
-	Processes func(fsm.Origin) []fsm.Process
-	processes map[fsm.Origin]map[int32]fsm.Process // its results so far
+	Processes func(schema.Origin) []schema.Process
+	processes map[schema.Origin]map[int32]schema.Process // its results so far
 
 	byTag     map[string]*boot
-	byName    map[string][]*boot      // by the keyOf of each name and address
-	forgotten map[string]hosts.Uptime // the latest of the hosts without a node, by keyOf
-	claimed   map[string][]fsm.Origin // those with holds or waiters, by keyOf
+	byName    map[string][]*boot         // by the keyOf of each name and address
+	forgotten map[string]hosts.Uptime    // the latest of the hosts without a node, by keyOf
+	claimed   map[string][]schema.Origin // those with holds or waiters, by keyOf
 }
 
 // NewDirectory lists the boots in the table's records. The tallies are the table's too.
-func NewDirectory(records fsm.Hosts, tallies []fsm.Tally) *Directory {
-	d := &Directory{byTag: make(map[string]*boot), byName: make(map[string][]*boot), claimed: make(map[string][]fsm.Origin)}
-	d.forgotten, d.processes = make(map[string]hosts.Uptime), make(map[fsm.Origin]map[int32]fsm.Process)
+func NewDirectory(records schema.Hosts, tallies []schema.Tally) *Directory {
+	d := &Directory{byTag: make(map[string]*boot), byName: make(map[string][]*boot), claimed: make(map[string][]schema.Origin)}
+	d.forgotten, d.processes = make(map[string]hosts.Uptime), make(map[schema.Origin]map[int32]schema.Process)
 	for _, b := range hosts.Uptimes(records) {
 		switch key := keyOf(b.Host); {
 		case !b.Nodeless:
@@ -115,7 +115,7 @@ func (d *Directory) routeByName(name string, pid int32) Source {
 
 func (d *Directory) withoutNode(name string) Source {
 	r := Report{State: transport.ProcessNoNode, Reason: "no node runs on " + name + ": start an agent there, or use its name from lockctl hosts"}
-	if u := d.forgotten[keyOf(name)]; u.Over && fsm.MeansHost(name, u.Host) && d.claimed[keyOf(name)] == nil {
+	if u := d.forgotten[keyOf(name)]; u.Over && schema.MeansHost(name, u.Host) && d.claimed[keyOf(name)] == nil {
 		return endedBefore{r, u.Since}
 	}
 	return r
@@ -134,7 +134,7 @@ func (b *boot) isCalled(name string) bool {
 	if err == nil {
 		return !ip.Unmap().IsLoopback() && keyOf(name) == keyOf(b.IP) // a loopback address means the client's own host
 	}
-	return ident.LowerHost(name) == ident.LowerHost(b.Host) || fsm.MeansHost(name, cmp.Or(b.Alias, b.Host))
+	return ident.LowerHost(name) == ident.LowerHost(b.Host) || schema.MeansHost(name, cmp.Or(b.Alias, b.Host))
 }
 
 // rank is higher for the boot that a shared name more likely means.

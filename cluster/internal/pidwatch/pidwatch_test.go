@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -75,7 +75,7 @@ func TestNodeSaysEndedOnlyIfCertain(t *testing.T) {
 }
 
 func TestQuestionsGoToTheRightBoot(t *testing.T) {
-	d := NewDirectory(nil, []fsm.Tally{{Origin: fsm.Origin{Host: "back"}}})
+	d := NewDirectory(nil, []schema.Tally{{Origin: schema.Origin{Host: "back"}}})
 	for line := range strings.Lines(`w1.a.example 1 connected
 		w1.a.example 1/77 connected
 		twin 2 connected
@@ -92,7 +92,7 @@ func TestQuestionsGoToTheRightBoot(t *testing.T) {
 		pod 13 left
 		pod 13/77 connected`) {
 		f := strings.Fields(line)
-		u := hosts.Uptime{Origin: fsm.Origin{Host: f[0], Boot: f[1]}, Over: strings.HasSuffix(f[2], "over")}
+		u := hosts.Uptime{Origin: schema.Origin{Host: f[0], Boot: f[1]}, Over: strings.HasSuffix(f[2], "over")}
 		if !strings.Contains(u.Boot, "/") {
 			u.Boot, u.IP = u.Boot+onHost, "192.0.2."+u.Boot
 		}
@@ -184,7 +184,7 @@ func TestWatchFollowsItsProcess(t *testing.T) {
 		d := NewDirectory(nil, nil)
 		s.watch(7)
 		s.use(d.Route(Place{host: "n"}), "7 no_node")
-		d.forgotten["n"] = hosts.Uptime{Origin: fsm.Origin{Host: "n"}, Over: true, Since: time.Now()}
+		d.forgotten["n"] = hosts.Uptime{Origin: schema.Origin{Host: "n"}, Over: true, Since: time.Now()}
 		s.use(d.Route(Place{host: "n"}), "7 ended")
 		s.watch(8)
 		s.use(d.Route(Place{host: "n"}), "8 no_node")

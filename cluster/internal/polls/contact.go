@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Listener is an optional part of [Remote]. Without it, no pidstatd counts as answering.
@@ -22,11 +22,11 @@ type Contact struct {
 }
 
 // Contact describes the pidstatd that answers for the processes of an origin.
-func (p *Polls) Contact(o fsm.Origin) Contact {
+func (p *Polls) Contact(o schema.Origin) Contact {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h := p.hosts[o.Host]
-	if h == nil || h.ambiguous() || !p.askable(fsm.Process{Host: o.Host, Boot: o.Boot, PID: 1}) {
+	if h == nil || h.ambiguous() || !p.askable(schema.Process{Host: o.Host, Boot: o.Boot, PID: 1}) {
 		return Contact{}
 	}
 	return Contact{Since: h.since, Heard: h.heard, Round: time.Duration(len(p.ring)) * Gap}

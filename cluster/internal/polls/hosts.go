@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
@@ -44,7 +44,7 @@ func (h *remoteHost) ambiguous() bool { return len(h.boots) > 1 }
 
 // host finds or adds the host of a process, and counts the process there. It returns nil if
 // there are too many hosts.
-func (p *Polls) host(q fsm.Process) *remoteHost {
+func (p *Polls) host(q schema.Process) *remoteHost {
 	h := p.hosts[q.Host]
 	if h == nil {
 		if len(p.hosts) >= maxRemotes {
@@ -76,7 +76,7 @@ func (p *Polls) leaveHost(t *polled) {
 
 // address returns the address of the pidstatd to ask about a process, and notes that the
 // question is asked now. ok is false if no address is known, or if the host name is ambiguous.
-func (p *Polls) address(q fsm.Process) (at netip.Addr, ok bool) {
+func (p *Polls) address(q schema.Process) (at netip.Addr, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t := p.all[q]
@@ -165,7 +165,7 @@ type nodeHosts struct {
 // not ask a pidstatd about such a process. A node counts while it is connected to the leader or alive
 // in gossip. The node reports the end of the process itself, and only the node knows whether an anchor
 // keeps the hold. Names are compared loosely (see ident.SameHost): if in doubt, it is safer not to ask a pidstatd.
-func (m *nodeHosts) hasNode(q fsm.Process) bool {
+func (m *nodeHosts) hasNode(q schema.Process) bool {
 	if m.Watched(q) {
 		return true
 	}

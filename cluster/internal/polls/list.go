@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
@@ -77,7 +77,7 @@ func (p *Polls) fill(list []liveness.Hold) {
 }
 
 // Note updates the list of processes from the table's events.
-func (p *Polls) Note(events []fsm.Event) {
+func (p *Polls) Note(events []schema.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.filled {
@@ -87,19 +87,19 @@ func (p *Polls) Note(events []fsm.Event) {
 	p.follow(events)
 }
 
-func (p *Polls) follow(events []fsm.Event) {
+func (p *Polls) follow(events []schema.Event) {
 	for _, e := range events {
 		switch e.Kind {
-		case fsm.EventQueued:
+		case schema.EventQueued:
 			if e.Autounlock {
 				p.addTicket(e.Process, e.Ticket)
 			}
-		case fsm.EventGranted:
+		case schema.EventGranted:
 			p.dropTicket(e.Ticket)
 			if e.Autounlock {
 				p.addFence(e.Process, e.Fence)
 			}
-		case fsm.EventRenewed:
+		case schema.EventRenewed:
 			p.dropFence(e.Fence)
 			p.dropTicket(e.Ticket)
 			if e.Autounlock && e.Fence != 0 {
@@ -107,12 +107,12 @@ func (p *Polls) follow(events []fsm.Event) {
 			} else if e.Autounlock {
 				p.addTicket(e.Process, e.Ticket)
 			}
-		case fsm.EventReleased, fsm.EventSuspended:
+		case schema.EventReleased, schema.EventSuspended:
 			p.dropFence(e.Fence)
-		case fsm.EventWithdrawn:
+		case schema.EventWithdrawn:
 			p.dropTicket(e.Ticket)
-		case fsm.EventSuperseded:
-			if e.Cause == fsm.CauseOwner {
+		case schema.EventSuperseded:
+			if e.Cause == schema.CauseOwner {
 				p.dropTicket(e.Ticket)
 			}
 		}
@@ -120,19 +120,19 @@ func (p *Polls) follow(events []fsm.Event) {
 }
 
 // askable reports whether a pidstatd on another host may know a process by this pid.
-func (p *Polls) askable(q fsm.Process) bool {
+func (p *Polls) askable(q schema.Process) bool {
 	boot, here := ident.ParseBoot(q.Boot), ident.ParseBoot(p.Liveness.Place().Boot)
 	return q.PID > 0 && q.Host != "" && (boot.ByName() || !boot.InContainer() && !boot.SameKernel(here))
 }
 
 // shouldPoll reports whether a process belongs in the list.
-func (p *Polls) shouldPoll(q fsm.Process) bool {
+func (p *Polls) shouldPoll(q schema.Process) bool {
 	return p.askable(q) && !p.Liveness.Watches().Has(q) && !p.Watched(q)
 }
 
 // process finds or adds a process. It returns nil if the leader does not ask about that
 // process.
-func (p *Polls) process(q fsm.Process) *polled {
+func (p *Polls) process(q schema.Process) *polled {
 	if t := p.all[q]; t != nil || !p.shouldPoll(q) {
 		return t
 	}
@@ -142,7 +142,7 @@ func (p *Polls) process(q fsm.Process) *polled {
 	}
 	t := &polled{
 		process: q, host: h, ringIndex: len(p.ring),
-		fences: make(map[fsm.Fence]time.Time), tickets: make(map[fsm.Ticket]time.Time),
+		fences: make(map[schema.Fence]time.Time), tickets: make(map[schema.Ticket]time.Time),
 		dead: make(map[netip.Addr]time.Time),
 	}
 	p.all[q] = t
@@ -151,7 +151,7 @@ func (p *Polls) process(q fsm.Process) *polled {
 	return t
 }
 
-func (p *Polls) addFence(q fsm.Process, f fsm.Fence) {
+func (p *Polls) addFence(q schema.Process, f schema.Fence) {
 	if t := p.process(q); t != nil && p.fences[f] != t {
 		p.dropFence(f)
 		t.fences[f] = time.Now()
@@ -159,7 +159,7 @@ func (p *Polls) addFence(q fsm.Process, f fsm.Fence) {
 	}
 }
 
-func (p *Polls) addTicket(q fsm.Process, k fsm.Ticket) {
+func (p *Polls) addTicket(q schema.Process, k schema.Ticket) {
 	if t := p.process(q); t != nil && p.tickets[k] != t {
 		p.dropTicket(k)
 		t.tickets[k] = time.Now()
@@ -167,7 +167,7 @@ func (p *Polls) addTicket(q fsm.Process, k fsm.Ticket) {
 	}
 }
 
-func (p *Polls) dropFence(f fsm.Fence) {
+func (p *Polls) dropFence(f schema.Fence) {
 	if t := p.fences[f]; t != nil {
 		delete(p.fences, f)
 		delete(t.fences, f)
@@ -175,7 +175,7 @@ func (p *Polls) dropFence(f fsm.Fence) {
 	}
 }
 
-func (p *Polls) dropTicket(k fsm.Ticket) {
+func (p *Polls) dropTicket(k schema.Ticket) {
 	if t := p.tickets[k]; t != nil {
 		delete(p.tickets, k)
 		delete(t.tickets, k)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -48,15 +49,15 @@ type Config struct {
 	Open     func() (Remote, error)
 
 	Table   func() *fsm.Snapshot
-	Watched func(fsm.Process) bool // reports whether a connected node watches the process
-	Lost    func() int             // how many connections of other nodes have ended so far
-	Hosts   func() []string        // the names of the hosts on which a node of this cluster runs
+	Watched func(schema.Process) bool // reports whether a connected node watches the process
+	Lost    func() int                // how many connections of other nodes have ended so far
+	Hosts   func() []string           // the names of the hosts on which a node of this cluster runs
 
 	// Overdue returns the holds that the table would give to the next request. It may be nil.
-	Overdue func() map[fsm.Fence]bool
+	Overdue func() map[schema.Fence]bool
 
 	// Report asks the cluster to end the holds and waiters of a dead process.
-	Report func(context.Context, fsm.ProcessGone) error
+	Report func(context.Context, schema.ProcessGone) error
 }
 
 // Polls is the leader's list of processes that hold or wait with autounlock on hosts without a
@@ -80,17 +81,17 @@ type Polls struct {
 	sifted    time.Time
 
 	mu          sync.Mutex
-	filled      bool        // fill has added the result of the latest scan
-	asked       bool        // a question has been sent
-	backlog     []fsm.Event // events that came before filled was set
+	filled      bool           // fill has added the result of the latest scan
+	asked       bool           // a question has been sent
+	backlog     []schema.Event // events that came before filled was set
 	scanned     time.Time
 	lost        int // the result of Lost at the last scan
-	all         map[fsm.Process]*polled
+	all         map[schema.Process]*polled
 	ring        []*polled // the processes in all that do not rest, in the order in which the leader asks about them
 	turn        int       // index in ring of the next process to ask about
 	pids        map[int32][]*polled
-	fences      map[fsm.Fence]*polled
-	tickets     map[fsm.Ticket]*polled
+	fences      map[schema.Fence]*polled
+	tickets     map[schema.Ticket]*polled
 	hosts       map[string]*remoteHost
 	lookupQueue []*remoteHost // hosts whose addresses must be looked up
 	lookups     int           // number of lookups under way
@@ -98,11 +99,11 @@ type Polls struct {
 
 // polled is a process that the leader asks about.
 type polled struct {
-	process   fsm.Process
+	process   schema.Process
 	host      *remoteHost
-	ringIndex int                     // index in Polls.ring, or resting
-	fences    map[fsm.Fence]time.Time // when the leader learned of each hold
-	tickets   map[fsm.Ticket]time.Time
+	ringIndex int                        // index in Polls.ring, or resting
+	fences    map[schema.Fence]time.Time // when the leader learned of each hold
+	tickets   map[schema.Ticket]time.Time
 	asks      int                      // number of questions so far; selects the next address to ask
 	asked     time.Time                // time of the latest question
 	dead      map[netip.Addr]time.Time // the addresses that say it is dead, and when each said so last
@@ -113,10 +114,10 @@ func New(c Config) *Polls {
 	return &Polls{
 		Config:    c,
 		nodeHosts: &nodeHosts{Config: c},
-		all:       make(map[fsm.Process]*polled),
+		all:       make(map[schema.Process]*polled),
 		pids:      make(map[int32][]*polled),
-		fences:    make(map[fsm.Fence]*polled),
-		tickets:   make(map[fsm.Ticket]*polled),
+		fences:    make(map[schema.Fence]*polled),
+		tickets:   make(map[schema.Ticket]*polled),
 		hosts:     make(map[string]*remoteHost),
 	}
 }
@@ -194,11 +195,11 @@ func (p *Polls) ask(ctx context.Context, run func(func())) (more bool) {
 
 // next returns the process whose turn it is. The result is false if there is no process, or if
 // the last question about it is less than pollEach old.
-func (p *Polls) next() (fsm.Process, bool) {
+func (p *Polls) next() (schema.Process, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.ring) == 0 {
-		return fsm.Process{}, false
+		return schema.Process{}, false
 	}
 	p.turn %= len(p.ring)
 	t := p.ring[p.turn]
@@ -234,7 +235,7 @@ func (p *Polls) listen(ctx, slot context.Context) {
 // answered notes that the pidstatd at an address says that a pid is dead. It returns the
 // processes that are now certain to be dead. A host name with several addresses may stand for
 // several hosts, so each address has to say so.
-func (p *Polls) answered(at netip.Addr, pid int32) (dead []fsm.Process) {
+func (p *Polls) answered(at netip.Addr, pid int32) (dead []schema.Process) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, t := range p.pids[pid] {
@@ -269,7 +270,7 @@ func (t *polled) knownBefore() (at time.Time) {
 }
 
 // report asks the cluster to end the holds and waiters of a dead process.
-func (p *Polls) report(ctx context.Context, q fsm.Process) {
+func (p *Polls) report(ctx context.Context, q schema.Process) {
 	for {
 		gone, ok := p.deathOf(q)
 		if !ok {
@@ -293,7 +294,7 @@ func (p *Polls) report(ctx context.Context, q fsm.Process) {
 }
 
 // deathOf returns the next report about a dead process. ok is false if there is nothing to report.
-func (p *Polls) deathOf(q fsm.Process) (gone fsm.ProcessGone, ok bool) {
+func (p *Polls) deathOf(q schema.Process) (gone schema.ProcessGone, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t := p.all[q]

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // TestWhichAddressesMayBePolled resolves a host name to different addresses. The node must not
@@ -75,9 +75,9 @@ func TestWhichAddressesMayBePolled(t *testing.T) {
 // of the process has several addresses, all of them must have answered that the process is
 // dead.
 func TestDeathNeedsAMatchingAnswer(t *testing.T) {
-	p := New(Config{Liveness: liveness.New(liveness.Config{}), Watched: func(fsm.Process) bool { return false }})
-	hold := func(q fsm.Process, f fsm.Fence) { p.fill([]liveness.Hold{{Fence: f, Process: q}}) }
-	one, two := fsm.Process{Host: "one", PID: 5}, fsm.Process{Host: "two", PID: 5, Boot: "b"}
+	p := New(Config{Liveness: liveness.New(liveness.Config{}), Watched: func(schema.Process) bool { return false }})
+	hold := func(q schema.Process, f schema.Fence) { p.fill([]liveness.Hold{{Fence: f, Process: q}}) }
+	one, two := schema.Process{Host: "one", PID: 5}, schema.Process{Host: "two", PID: 5, Boot: "b"}
 	hold(one, 1)
 	hold(two, 2)
 	a, b, c := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.3")
@@ -86,7 +86,7 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	for _, h := range p.hosts {
 		h.until = time.Now().Add(time.Hour)
 	}
-	expect := func(at netip.Addr, pid int32, want ...fsm.Process) {
+	expect := func(at netip.Addr, pid int32, want ...schema.Process) {
 		t.Helper()
 		if got := p.answered(at, pid); !slices.Equal(got, want) {
 			t.Errorf("answer from %v that %d is dead: got dead processes %v, want %v", at, pid, got, want)
@@ -94,7 +94,7 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	}
 	expect(a, 5) // no question was sent yet
 	for range 2 {
-		for _, q := range []fsm.Process{one, two} {
+		for _, q := range []schema.Process{one, two} {
 			if _, ok := p.address(q); !ok {
 				t.Fatalf("got no address to ask about %v", q)
 			}
@@ -110,7 +110,7 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	// A new hold may belong to a new process with the same pid. So an answer ends only the
 	// holds that the node had known for more than pollFresh when the answer came. If the process
 	// has no boot id, the answer also ends the holds that the node knew before its first question.
-	ends := func(q fsm.Process, want ...fsm.Fence) {
+	ends := func(q schema.Process, want ...schema.Fence) {
 		t.Helper()
 		if gone, _ := p.deathOf(q); !slices.Equal(gone.Fences, want) {
 			t.Errorf("the death of %v ends fences %v, want %v", q, gone.Fences, want)
@@ -127,23 +127,23 @@ func TestDeathNeedsAMatchingAnswer(t *testing.T) {
 	p.all[two].dead[b] = time.Now().Add(-3 * pollFresh) // this answer came before the hold was known, so it cannot end the hold
 	expect(c, 5, two)
 	ends(two)
-	p.Note([]fsm.Event{{Kind: fsm.EventReleased, Fence: 4}})
+	p.Note([]schema.Event{{Kind: schema.EventReleased, Fence: 4}})
 	p.all[one].asked = time.Now().Add(-2 * pollFresh)
 	expect(a, 5) // the answer comes too late
 
 	// Another hold has the same host name with a second boot id, so the name may stand for two
 	// hosts. Then it is not clear which of them a pid belongs to.
-	hold(fsm.Process{Host: "two", PID: 6, Boot: "c"}, 3)
+	hold(schema.Process{Host: "two", PID: 6, Boot: "c"}, 3)
 	if _, ok := p.address(two); ok {
 		t.Error("got an address for a name with two boots, want none")
 	}
-	p.Note([]fsm.Event{{Kind: fsm.EventReleased, Fence: 3}})
+	p.Note([]schema.Event{{Kind: schema.EventReleased, Fence: 3}})
 	if _, ok := p.address(two); !ok {
 		t.Error("got no address after the second boot has gone")
 	}
 
 	for i := range maxRemotes + 10 {
-		hold(fsm.Process{Host: fmt.Sprint("x", i), PID: 1}, fsm.Fence(100+i))
+		hold(schema.Process{Host: fmt.Sprint("x", i), PID: 1}, schema.Fence(100+i))
 	}
 	if len(p.hosts) > maxRemotes {
 		t.Errorf("got %d hosts, want at most %d", len(p.hosts), maxRemotes)
@@ -161,13 +161,13 @@ func (r failingLookup) Lookup(context.Context, string) ([]netip.Addr, error) { r
 // TestFormerAddressCannotEndAHold looks a host up again, and the lookup fails. The host's former
 // address counts only if the lookup has said nothing about the name.
 func TestFormerAddressCannotEndAHold(t *testing.T) {
-	q, former := fsm.Process{Host: "one", PID: 5}, netip.MustParseAddr("10.0.0.1")
+	q, former := schema.Process{Host: "one", PID: 5}, netip.MustParseAddr("10.0.0.1")
 	for err, counts := range map[error]bool{
 		errThisHost: false,
 		&net.DNSError{Err: "no such host", IsNotFound: true}: false,
 		&net.DNSError{Err: "timeout", IsTimeout: true}:       true,
 	} {
-		p := New(Config{Log: hclog.NewNullLogger(), Liveness: liveness.New(liveness.Config{}), Watched: func(fsm.Process) bool { return false }})
+		p := New(Config{Log: hclog.NewNullLogger(), Liveness: liveness.New(liveness.Config{}), Watched: func(schema.Process) bool { return false }})
 		p.remote = failingLookup{err: err}
 		p.fill([]liveness.Hold{{Fence: 1, Process: q}})
 		p.hosts[q.Host].addrs = []netip.Addr{former}

@@ -3,7 +3,7 @@ package polls
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // A process rests outside the ring if its holds are all overdue, and its host has long been quiet. Such holds
@@ -49,7 +49,7 @@ func (p *Polls) sift() {
 	}
 }
 
-func (t *polled) hasOnly(overdue map[fsm.Fence]bool) bool {
+func (t *polled) hasOnly(overdue map[schema.Fence]bool) bool {
 	for f := range t.fences {
 		if !overdue[f] {
 			return false

@@ -17,7 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -48,7 +48,7 @@ type Question struct {
 	Lock, Prefix, Host, User string `json:",omitempty"`
 
 	Names []string         `json:",omitempty"`
-	Pause fsm.Paused       `json:",omitzero"`
+	Pause schema.Paused    `json:",omitzero"`
 	Slots []uint32         `json:",omitempty"`
 	Task  orders.HoldQuery `json:",omitzero"`
 
@@ -63,7 +63,7 @@ type Answer struct {
 	Locks     api.Locks                  `json:",omitzero"`
 	Claims    []access.Hold              `json:",omitzero"`
 	Pauses    api.Pauses                 `json:",omitzero"`
-	Stops     fsm.Pauses                 `json:",omitzero"`
+	Stops     schema.Pauses              `json:",omitzero"`
 	Pools     []api.Pool                 `json:",omitzero"`
 	PoolUsers []api.PoolUser             `json:",omitzero"`
 	Queues    map[string]history.Present `json:",omitzero"` // see history.PresentIn
@@ -82,7 +82,7 @@ func Decode(b []byte) (q Question, err error) {
 		return Question{}, err
 	case topics[q.Topic] == nil:
 		return Question{}, errors.New("the topic of the question is unknown: upgrade the servers")
-	case len(q.Sight) > access.MaxRules || len(q.Names) > fsm.MaxLocks:
+	case len(q.Sight) > access.MaxRules || len(q.Names) > schema.MaxLocks:
 		return Question{}, errors.New("the question has too many lock rules or names")
 	}
 	q.remote = true
@@ -139,7 +139,7 @@ func (f coding) apply(texts ...*string) {
 	}
 }
 
-func (f coding) pause(p *fsm.Paused) { f.apply(&p.Name, &p.By, &p.Reason) }
+func (f coding) pause(p *schema.Paused) { f.apply(&p.Name, &p.By, &p.Reason) }
 
 func (f coding) list(names []string) []string { return changed(names, func(s *string) { f.apply(s) }) }
 

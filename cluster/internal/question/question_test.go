@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -28,57 +29,57 @@ type table struct {
 	seq uint64
 }
 
-func (m *table) do(node fsm.Incarnation, c fsm.Command) fsm.Result {
+func (m *table) do(node schema.Incarnation, c schema.Command) schema.Result {
 	m.seq++
-	res := m.Apply(fsm.Entry{Now: 1000, Proposals: []fsm.Proposal{{Ask: fsm.Ask{Node: node, Seq: m.seq}, Command: c}}}).Results[0]
-	if res.Code == fsm.Refused {
+	res := m.Apply(schema.Entry{Now: 1000, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: node, Seq: m.seq}, Command: c}}}).Results[0]
+	if res.Code == schema.Refused {
 		m.tb.Fatalf("%+v is refused: %s", c, res.Reason)
 	}
 	return res
 }
 
-func process(host, pid int) fsm.Process {
-	return fsm.Process{Host: fmt.Sprintf("h%d.example", host), PID: int32(pid), Boot: fmt.Sprintf("b%d/1", host)}
+func process(host, pid int) schema.Process {
+	return schema.Process{Host: fmt.Sprintf("h%d.example", host), PID: int32(pid), Boot: fmt.Sprintf("b%d/1", host)}
 }
 
-var pauses = []fsm.Pause{
-	{Scope: fsm.ScopePrefix, Name: "b/", By: "r\xf6\xf6t"},
-	{Scope: fsm.ScopeLock, Name: "a/caf\xe9-1", Reason: "\xff"},
-	{Scope: fsm.ScopeHost, Name: "h1"},
+var pauses = []schema.Pause{
+	{Scope: schema.ScopePrefix, Name: "b/", By: "r\xf6\xf6t"},
+	{Scope: schema.ScopeLock, Name: "a/caf\xe9-1", Reason: "\xff"},
+	{Scope: schema.ScopeHost, Name: "h1"},
 }
 
 // newTable has claims of all modes, a reservation, a suspended hold, a silent host, a disconnected node, and pauses of all scopes.
 func newTable(tb testing.TB, seed uint64) *table {
 	m, r := &table{Machine: fsm.New(), tb: tb}, rand.New(rand.NewPCG(seed, 1))
 	for i := range byte(2) {
-		m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: fmt.Sprint("n", i), Nonce: [16]byte{1, i}}}}})
+		m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.NodeJoin{Name: fmt.Sprint("n", i), Nonce: [16]byte{1, i}}}}})
 	}
-	m.do(1, fsm.UseFormat{Format: fsm.LatestFormat})
-	m.do(1, fsm.SetSlots{Lock: "a/pool-0", Count: 3, PerUser: 2})
-	m.do(1, fsm.SetSlots{Lock: "b/idle", Count: 2})
-	pass := fsm.Pass{Seal: fsm.Seal{1}}
-	pass.Fence = m.do(1, fsm.Acquire{Owner: "h1_1_ann", Locks: []string{"a/reserved"}, Process: process(1, 1), Limit: 99_000, Extras: fsm.Extras{Terms: &fsm.Terms{Pass: pass}}}).Fence
-	m.do(1, fsm.Reserve{Pass: pass})
-	saved := m.do(1, fsm.Acquire{Owner: "h1_2_ann", Locks: []string{"a/saved\xff"}, Process: process(1, 2), Autounlock: true}).Fence
-	m.do(1, fsm.Suspend{Fence: saved, By: "r\xf6\xf6t", Context: "/f\xff", ContextID: "1"})
+	m.do(1, schema.UseFormat{Format: schema.LatestFormat})
+	m.do(1, schema.SetSlots{Lock: "a/pool-0", Count: 3, PerUser: 2})
+	m.do(1, schema.SetSlots{Lock: "b/idle", Count: 2})
+	pass := schema.Pass{Seal: schema.Seal{1}}
+	pass.Fence = m.do(1, schema.Acquire{Owner: "h1_1_ann", Locks: []string{"a/reserved"}, Process: process(1, 1), Limit: 99_000, Extras: schema.Extras{Terms: &schema.Terms{Pass: pass}}}).Fence
+	m.do(1, schema.Reserve{Pass: pass})
+	saved := m.do(1, schema.Acquire{Owner: "h1_2_ann", Locks: []string{"a/saved\xff"}, Process: process(1, 2), Autounlock: true}).Fence
+	m.do(1, schema.Suspend{Fence: saved, By: "r\xf6\xf6t", Context: "/f\xff", ContextID: "1"})
 	for i := range 150 {
-		a := fsm.Acquire{Owner: fmt.Sprintf("h_%d_%s", i, []string{"ann", "b\xf6b"}[r.IntN(2)]), Block: true, Process: process(i%5, i+3), Lease: 60_000}
-		a.Mode, a.Choice, a.Priority = []fsm.Mode{fsm.Exclusive, fsm.Shared, fsm.Slots}[r.IntN(3)], []fsm.Choice{fsm.Any, fsm.All}[r.IntN(2)], r.Int32N(3)
+		a := schema.Acquire{Owner: fmt.Sprintf("h_%d_%s", i, []string{"ann", "b\xf6b"}[r.IntN(2)]), Block: true, Process: process(i%5, i+3), Lease: 60_000}
+		a.Mode, a.Choice, a.Priority = []schema.Mode{schema.Exclusive, schema.Shared, schema.Slots}[r.IntN(3)], []schema.Choice{schema.Any, schema.All}[r.IntN(2)], r.Int32N(3)
 		kind := "caf\xe9"
-		if a.Mode == fsm.Slots {
+		if a.Mode == schema.Slots {
 			a.Slots, kind = 3, "pool"
 		}
 		for _, n := range r.Perm(12)[:1+r.IntN(2)] {
 			a.Locks = append(a.Locks, fmt.Sprintf("%s/%s-%d", []string{"a", "b", "b/open"}[n%3], kind, n/3))
 		}
-		m.do(fsm.Incarnation(1+i%2), a)
+		m.do(schema.Incarnation(1+i%2), a)
 	}
 	for _, p := range pauses {
 		m.do(1, p)
 	}
-	m.do(1, fsm.PauseSlots{PoolSlots: fsm.PoolSlots{Lock: "a/pool-0", Slots: []uint32{0, 2}}})
-	m.do(1, fsm.NoteHosts{Set: []fsm.Host{{Origin: process(2, 1).Origin(), State: fsm.HostSilent}}})
-	m.do(1, fsm.NodesAway{Nodes: []fsm.Incarnation{2}})
+	m.do(1, schema.PauseSlots{PoolSlots: schema.PoolSlots{Lock: "a/pool-0", Slots: []uint32{0, 2}}})
+	m.do(1, schema.NoteHosts{Set: []schema.Host{{Origin: process(2, 1).Origin(), State: schema.HostSilent}}})
+	m.do(1, schema.NodesAway{Nodes: []schema.Incarnation{2}})
 	return m
 }
 
@@ -88,12 +89,12 @@ func questions() []Question {
 		{Topic: Pauses},
 		{Topic: Stops},
 		{Topic: Hosts},
-		{Topic: Drained, Pause: fsm.Paused{Pause: pauses[2]}},
-		{Topic: Effect, Pause: fsm.Paused{Pause: fsm.Pause{Scope: fsm.ScopeSlot, Name: "a/pool-0"}}, Slots: []uint32{0, 1}},
+		{Topic: Drained, Pause: schema.Paused{Pause: pauses[2]}},
+		{Topic: Effect, Pause: schema.Paused{Pause: schema.Pause{Scope: schema.ScopeSlot, Name: "a/pool-0"}}, Slots: []uint32{0, 1}},
 		{Topic: TaskHolds, Task: orders.HoldQuery{Place: place, Owner: "h1_2_ann"}},
 	}
 	for _, p := range pauses {
-		list = append(list, Question{Topic: Effect, Pause: fsm.Paused{Pause: p, Since: 1000}})
+		list = append(list, Question{Topic: Effect, Pause: schema.Paused{Pause: p, Since: 1000}})
 	}
 	for _, lock := range []string{"", "a/caf\xe9-1", transport.ToUTF8("b/caf\xe9-2"), "a/pool-0", "b/pool-1", "b/idle", "a/saved\xff", "none"} {
 		list = append(list, Question{Topic: Pools, Lock: lock}, Question{Topic: PoolUsers, Lock: lock},
@@ -115,10 +116,10 @@ func questions() []Question {
 }
 
 // fromWholeTable answers a question in the simplest way.
-func fromWholeTable(t fsm.Table, q Question) (a Answer) {
+func fromWholeTable(t schema.Table, q Question) (a Answer) {
 	t = q.Sight.Visible(t)
 	isOther := func(host, owner string) bool {
-		return q.Host != "" && !fsm.MeansHost(q.Host, host) || q.User != "" && !strings.HasSuffix(transport.FromUTF8(owner), q.User)
+		return q.Host != "" && !schema.MeansHost(q.Host, host) || q.User != "" && !strings.HasSuffix(transport.FromUTF8(owner), q.User)
 	}
 	v := view.Of(t)
 	switch q.Topic {
@@ -137,7 +138,7 @@ func fromWholeTable(t fsm.Table, q Question) (a Answer) {
 		}
 	case Drained:
 		for i, h := range t.Holds {
-			if t.Sites.Covering(fsm.Pauses{q.Pause}, nil, h.Process.Origin()) != nil {
+			if t.Sites.Covering(schema.Pauses{q.Pause}, nil, h.Process.Origin()) != nil {
 				a.Locks.Holds = append(a.Locks.Holds, v.Hold(i))
 			}
 		}
@@ -146,7 +147,7 @@ func fromWholeTable(t fsm.Table, q Question) (a Answer) {
 	case Stops:
 		a.Stops = t.Pauses
 	case Effect:
-		t.Pauses = fsm.Pauses{q.Pause}
+		t.Pauses = schema.Pauses{q.Pause}
 		a.Pauses = view.Pauses(t)
 		if q.Slots != nil {
 			a.Pauses.Pauses[0] = view.SlotStop(t, q.Pause, q.Slots)
@@ -218,7 +219,7 @@ func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 
 func (m *table) addStrangers(n int) {
 	for i := range n {
-		m.do(1, fsm.Acquire{Owner: "x_1_eve", Locks: []string{fmt.Sprint("c/", i)}, Process: process(9, 1)})
+		m.do(1, schema.Acquire{Owner: "x_1_eve", Locks: []string{fmt.Sprint("c/", i)}, Process: process(9, 1)})
 	}
 }
 
@@ -236,8 +237,8 @@ func TestQuestionsOfALockOrAHostReadNoOtherClaims(t *testing.T) {
 	}
 	check(Question{Topic: Locks, Lock: "a/caf\xe9-1"}, Question{Topic: Locks, Lock: "a/pool-0", Sight: sights[1]}, Question{Topic: Hosts},
 		Question{Topic: Stops}, Question{Topic: Pools, Lock: "a/pool-0"}, Question{Topic: PoolUsers, Lock: "a/pool-0"},
-		Question{Topic: Waiters, Names: []string{"a/pool-0"}}, Question{Topic: Drained, Pause: fsm.Paused{Pause: pauses[2]}})
-	m.do(1, fsm.Unpause{Scope: fsm.ScopePrefix, Name: "b/"})
+		Question{Topic: Waiters, Names: []string{"a/pool-0"}}, Question{Topic: Drained, Pause: schema.Paused{Pause: pauses[2]}})
+	m.do(1, schema.Unpause{Scope: schema.ScopePrefix, Name: "b/"})
 	check(Question{Topic: Pauses}, Question{Topic: Locks, Host: "h1"}, Question{Topic: Locks, Host: "h1", Sight: sights[1]})
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 const (
@@ -18,17 +19,17 @@ const (
 type Reading struct {
 	q       Question
 	m       *fsm.Machine // nil after Read has returned
-	now     fsm.Millis
+	now     schema.Millis
 	outline *fsm.Outline
-	table   fsm.Table   // without claims, and with only what q.Sight allows
-	all     *fsm.Claims // nil unless a part takes a scan
-	total   int         // of the table's claims
-	taken   int         // the claims that came from indexes
+	table   schema.Table // without claims, and with only what q.Sight allows
+	all     *fsm.Claims  // nil unless a part takes a scan
+	total   int          // of the table's claims
+	taken   int          // the claims that came from indexes
 	answer  func() Answer
 }
 
 // Read does the work for which the table must stand still. It may take a snapshot. now is the table's present time.
-func Read(m *fsm.Machine, now fsm.Millis, q Question) *Reading {
+func Read(m *fsm.Machine, now schema.Millis, q Question) *Reading {
 	counts := m.Counts()
 	r := &Reading{q: q, m: m, now: max(now, m.Now()), outline: m.Outline(), total: counts.Holds + counts.Waits}
 	r.table = q.Sight.Visible(r.outline.Table(r.now, nil, nil))
@@ -45,8 +46,8 @@ func (r *Reading) Answer() Answer { return r.answer() }
 
 // claim is a hold or the request of a waiter.
 type claim struct {
-	hold *fsm.Hold
-	wait *fsm.Acquire
+	hold *schema.Hold
+	wait *schema.Acquire
 }
 
 func (c claim) locks() []string {
@@ -56,7 +57,7 @@ func (c claim) locks() []string {
 	return c.wait.Locks
 }
 
-func (c claim) origin() fsm.Origin {
+func (c claim) origin() schema.Origin {
 	if c.hold != nil {
 		return c.hold.Process.Origin()
 	}
@@ -76,7 +77,7 @@ func (c claim) belongsTo(owner, user string) bool {
 type part struct {
 	has     func(claim) bool
 	locks   []string
-	origins func(fsm.Origin) bool
+	origins func(schema.Origin) bool
 	scan    bool
 }
 
@@ -84,8 +85,8 @@ func everyClaim(claim) bool { return true }
 
 // claims are in no order.
 type claims struct {
-	holds []*fsm.Hold
-	waits []*fsm.Wait
+	holds []*schema.Hold
+	waits []*schema.Wait
 }
 
 func (c claims) len() int { return len(c.holds) + len(c.waits) }
@@ -98,8 +99,8 @@ func (r *Reading) find(p part) (c claims) {
 		c = r.lookUp(p)
 	}
 	lacks := func(c claim) bool { return !p.has(c) || !r.q.Sight.Sees(c.locks()) }
-	c.holds = slices.DeleteFunc(c.holds, func(h *fsm.Hold) bool { return lacks(claim{hold: h}) })
-	c.waits = slices.DeleteFunc(c.waits, func(w *fsm.Wait) bool { return lacks(claim{wait: &w.Request}) })
+	c.holds = slices.DeleteFunc(c.holds, func(h *schema.Hold) bool { return lacks(claim{hold: h}) })
+	c.waits = slices.DeleteFunc(c.waits, func(w *schema.Wait) bool { return lacks(claim{wait: &w.Request}) })
 	return c
 }
 
@@ -141,8 +142,8 @@ func plan[T any](r *Reading, scan bool, search func() T) func() T {
 }
 
 // sums returns a table with the claims of a part, for a view that needs neither their order nor Table.Away.
-func (r *Reading) sums(p part) func() fsm.Table {
-	return plan(r, p.scan, func() fsm.Table {
+func (r *Reading) sums(p part) func() schema.Table {
+	return plan(r, p.scan, func() schema.Table {
 		t, c := r.table, r.find(p)
 		t.Holds, t.Waits = c.holds, c.waits
 		return t
@@ -150,7 +151,7 @@ func (r *Reading) sums(p part) func() fsm.Table {
 }
 
 // sorted returns a complete table with the given claims.
-func (r *Reading) sorted(c claims) fsm.Table {
+func (r *Reading) sorted(c claims) schema.Table {
 	t := r.outline.Table(r.now, c.holds, c.waits)
 	t.Pauses, t.Pools, t.Deadlocks = r.table.Pauses, r.table.Pools, r.table.Deadlocks
 	return t

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
 	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -40,9 +40,9 @@ func (r *Reading) list(p part) func() Answer {
 	return func() Answer { return search()() }
 }
 
-func (r *Reading) describe(t fsm.Table, p part) Answer {
+func (r *Reading) describe(t schema.Table, p part) Answer {
 	var l api.Locks
-	var waits []*fsm.Wait
+	var waits []*schema.Wait
 	v := view.Of(t)
 	for i, h := range t.Holds {
 		if p.has(claim{hold: h}) {
@@ -58,7 +58,7 @@ func (r *Reading) describe(t fsm.Table, p part) Answer {
 }
 
 // listed makes the answer of list. waits has the order of l.Waiters.
-func (r *Reading) listed(l api.Locks, waits []*fsm.Wait) Answer {
+func (r *Reading) listed(l api.Locks, waits []*schema.Wait) Answer {
 	a := Answer{Locks: l}
 	for i := 0; i < len(waits) && r.q.Topic == Waiters; i++ {
 		a.Claims = append(a.Claims, access.DescribeWait(&waits[i].Request, nil))
@@ -69,7 +69,7 @@ func (r *Reading) listed(l api.Locks, waits []*fsm.Wait) Answer {
 // narrowed restricts a part to the question's host and owner, or else to the given user.
 func (r *Reading) narrowed(p part, user string) part {
 	q, has := r.q, p.has
-	onHost := func(o fsm.Origin) bool { return r.table.Sites.Means(q.Host, o) }
+	onHost := func(o schema.Origin) bool { return r.table.Sites.Means(q.Host, o) }
 	if p.scan && q.Host != "" {
 		p.scan, p.origins = false, onHost
 	}
@@ -106,21 +106,21 @@ func (r *Reading) waiters() func() Answer {
 }
 
 func (r *Reading) drained() func() Answer {
-	p := r.partUnder(fsm.Pauses{r.q.Pause})
+	p := r.partUnder(schema.Pauses{r.q.Pause})
 	covers := p.has
 	p.has = func(c claim) bool { return c.hold != nil && covers(c) }
 	return r.list(p)
 }
 
 // partUnder selects the claims that view.Pauses counts for some pauses.
-func (r *Reading) partUnder(pauses fsm.Pauses) (p part) {
+func (r *Reading) partUnder(pauses schema.Pauses) (p part) {
 	sites := r.table.Sites
 	for _, v := range pauses {
 		switch v.Scope {
-		case fsm.ScopePrefix:
+		case schema.ScopePrefix:
 			p.scan = true
-		case fsm.ScopeHost:
-			p.origins = func(o fsm.Origin) bool { return sites.Covering(pauses, nil, o) != nil }
+		case schema.ScopeHost:
+			p.origins = func(o schema.Origin) bool { return sites.Covering(pauses, nil, o) != nil }
 		default:
 			p.locks = append(p.locks, v.Name)
 		}
@@ -134,9 +134,9 @@ func (r *Reading) partUnder(pauses fsm.Pauses) (p part) {
 }
 
 // under returns a table with only these pauses, and the claims under them.
-func (r *Reading) under(pauses fsm.Pauses) func() fsm.Table {
+func (r *Reading) under(pauses schema.Pauses) func() schema.Table {
 	table := r.sums(r.partUnder(pauses))
-	return func() fsm.Table {
+	return func() schema.Table {
 		t := table()
 		t.Pauses = pauses
 		return t
@@ -153,9 +153,9 @@ func (r *Reading) stops() func() Answer {
 }
 
 func (r *Reading) effect() func() Answer {
-	table := r.under(fsm.Pauses{r.q.Pause})
+	table := r.under(schema.Pauses{r.q.Pause})
 	return func() Answer {
-		if r.q.Pause.Scope == fsm.ScopeSlot {
+		if r.q.Pause.Scope == schema.ScopeSlot {
 			return Answer{Pauses: api.Pauses{Pauses: []api.Pause{view.SlotStop(table(), r.q.Pause, r.q.Slots)}}}
 		}
 		return Answer{Pauses: view.Pauses(table())}
@@ -165,7 +165,7 @@ func (r *Reading) effect() func() Answer {
 // inPools selects the waiters, and the holds that count for a pool.
 func (r *Reading) inPools(c claim) bool {
 	return c.hold == nil || slices.ContainsFunc(c.hold.Locks, func(name string) bool {
-		return c.hold.ShareOf(name).Mode == fsm.Slots || r.table.Pools.Count(name) != 0
+		return c.hold.ShareOf(name).Mode == schema.Slots || r.table.Pools.Count(name) != 0
 	})
 }
 
@@ -201,9 +201,9 @@ func (r *Reading) hosts() func() Answer {
 			return Answer{Hosts: hosts.List(t, t.Origins())}
 		}
 	}
-	isSilent := func(o fsm.Origin) bool {
+	isSilent := func(o schema.Origin) bool {
 		record := r.table.Hosts.Find(o)
-		return record != nil && record.State == fsm.HostSilent
+		return record != nil && record.State == schema.HostSilent
 	}
 	tallies, table := r.m.Origins(), r.sums(part{has: everyClaim, origins: isSilent})
 	return func() Answer { return Answer{Hosts: hosts.List(table(), tallies)} }

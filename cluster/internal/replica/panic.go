@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
@@ -22,7 +23,7 @@ func (p *Panic) Error() string {
 	return fmt.Sprintf("the lock table has crashed at log entry %d, %s: %.200q", p.Index, p.Request, fmt.Sprint(p.Value))
 }
 
-func newPanic(m *fsm.Machine, index uint64, e fsm.Entry, value any) *Panic {
+func newPanic(m *fsm.Machine, index uint64, e schema.Entry, value any) *Panic {
 	p := &Panic{Index: index, Request: "outside any request", Value: value, Stack: debug.Stack()}
 	if i := m.Applying(); i >= 0 {
 		p.Request = describe(m, e.Proposals[i])
@@ -32,16 +33,16 @@ func newPanic(m *fsm.Machine, index uint64, e fsm.Entry, value any) *Panic {
 
 // describe says who has sent a proposal. It finds the fields of the command by their names, so it
 // needs no line for a new command.
-func describe(m *fsm.Machine, p fsm.Proposal) string {
+func describe(m *fsm.Machine, p schema.Proposal) string {
 	c := reflect.ValueOf(p.Command)
-	node, hold := lookUp(m, p.Ask.Node, field[fsm.Fence](c, "Fence"))
+	node, hold := lookUp(m, p.Ask.Node, field[schema.Fence](c, "Fence"))
 	owner := cmp.Or(field[string](c, "Owner"), hold.Owner)
 	by := field[string](c, "By")
 	if by != "" { // an operator acts on the claims of others
-		hold, owner = fsm.Hold{}, ""
+		hold, owner = schema.Hold{}, ""
 	}
 	user := cmp.Or(by, field[string](c, "User"), hold.UserName(), ident.UserOf(owner))
-	host := cmp.Or(field[fsm.Process](c, "Process").Host, hold.Process.Host)
+	host := cmp.Or(field[schema.Process](c, "Process").Host, hold.Process.Host)
 	lock := field[string](c, "Lock")
 	if locks := field[[]string](c, "Locks"); len(locks) > 0 {
 		lock = locks[0]
@@ -59,7 +60,7 @@ func describe(m *fsm.Machine, p fsm.Proposal) string {
 }
 
 // lookUp returns as much as a broken table still knows of a node's name and of a hold.
-func lookUp(m *fsm.Machine, n fsm.Incarnation, f fsm.Fence) (name string, hold fsm.Hold) {
+func lookUp(m *fsm.Machine, n schema.Incarnation, f schema.Fence) (name string, hold schema.Hold) {
 	defer func() { _ = recover() }()
 	for _, node := range m.Nodes() {
 		if node.Incarnation == n {

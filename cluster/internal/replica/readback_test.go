@@ -10,12 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestFlawIsReportedUntilItHasPassed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(Hooks{})
-		r.Apply(&raft.Log{Index: 1, Data: entryOf(1, fsm.Acquire{Owner: "ann", Locks: []string{"a"}}, fsm.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})})
+		r.Apply(&raft.Log{Index: 1, Data: entryOf(1, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})})
 		r.machine.Hold(1).Locks = []string{"b"} // so Bob waits for a free lock
 		err := r.Restore(io.NopCloser(bytes.NewReader(persist(t, r))))
 		time.Sleep(recheckEvery)
@@ -23,7 +24,7 @@ func TestFlawIsReportedUntilItHasPassed(t *testing.T) {
 		if err != nil || r.Flaw() == nil {
 			t.Fatalf("got the error %v and the flaw %v, want only a flaw", err, r.Flaw())
 		}
-		r.Apply(&raft.Log{Index: 2, Data: entryOf(2, fsm.UseFormat{Format: fsm.LatestFormat}, fsm.Cancel{Tickets: []fsm.Ticket{1}, By: "root"})})
+		r.Apply(&raft.Log{Index: 2, Data: entryOf(2, schema.UseFormat{Format: schema.LatestFormat}, schema.Cancel{Tickets: []schema.Ticket{1}, By: "root"})})
 		time.Sleep(recheckEvery)
 		r.Recheck()
 		if r.Flaw() != nil {
@@ -34,8 +35,8 @@ func TestFlawIsReportedUntilItHasPassed(t *testing.T) {
 
 func TestPreparedEntryReplacesNoOther(t *testing.T) {
 	r := New(Hooks{})
-	err := r.Prepare(entryOf(1, fsm.Acquire{Owner: "ann", Locks: []string{"a"}}))
-	r.Apply(&raft.Log{Index: 1, Data: entryOf(1, fsm.Acquire{Owner: "bob", Locks: []string{"a"}})}) // from the next leader
+	err := r.Prepare(entryOf(1, schema.Acquire{Owner: "ann", Locks: []string{"a"}}))
+	r.Apply(&raft.Log{Index: 1, Data: entryOf(1, schema.Acquire{Owner: "bob", Locks: []string{"a"}})}) // from the next leader
 	if owner := r.machine.Hold(1).Owner; err != nil || owner != "bob" {
 		t.Errorf("got %v and the holder %s, want bob", err, owner)
 	}
@@ -50,17 +51,17 @@ func TestTableBeyondTheLimitOfItsReaderIsNotWritten(t *testing.T) {
 
 func TestPanicNamesTheSender(t *testing.T) {
 	m := fsm.New()
-	m.Apply(fsm.Entry{Proposals: []fsm.Proposal{
-		{Command: fsm.NodeJoin{Name: "n1", Nonce: [16]byte{1}}},
-		{Command: fsm.Acquire{Owner: "w1_7_ann", Locks: []string{"a"}, Process: fsm.Process{Host: "w1"}}},
+	m.Apply(schema.Entry{Proposals: []schema.Proposal{
+		{Command: schema.NodeJoin{Name: "n1", Nonce: [16]byte{1}}},
+		{Command: schema.Acquire{Owner: "w1_7_ann", Locks: []string{"a"}, Process: schema.Process{Host: "w1"}}},
 	}})
-	for want, c := range map[string]fsm.Command{
-		`Release of the user "ann" as the owner "w1_7_ann" on the host "w1"`: fsm.Release{Fence: 1},
-		`Break of the user "bob@w2"`:                                         fsm.Break{Fence: 1, By: "bob@w2"},
-		`Dismiss for the lock "a" of the user "bob@w2"`:                      fsm.Dismiss{Selection: fsm.Selection{Lock: "a", User: "ann"}, By: "bob@w2"},
-		`Tick`: fsm.Tick{},
+	for want, c := range map[string]schema.Command{
+		`Release of the user "ann" as the owner "w1_7_ann" on the host "w1"`: schema.Release{Fence: 1},
+		`Break of the user "bob@w2"`:                                         schema.Break{Fence: 1, By: "bob@w2"},
+		`Dismiss for the lock "a" of the user "bob@w2"`:                      schema.Dismiss{Selection: schema.Selection{Lock: "a", User: "ann"}, By: "bob@w2"},
+		`Tick`: schema.Tick{},
 	} {
-		if got := describe(m, fsm.Proposal{Ask: fsm.Ask{Node: 1}, Command: c}); got != "in the request "+want+` through the node "n1"` {
+		if got := describe(m, schema.Proposal{Ask: schema.Ask{Node: 1}, Command: c}); got != "in the request "+want+` through the node "n1"` {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

@@ -3,17 +3,17 @@ package replica
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Removals are the servers that were removed from the cluster, or are still to be removed.
-type Removals []fsm.RemoveServer
+type Removals []schema.RemoveServer
 
 // Get returns the removal of the server with an id.
-func (r Removals) Get(id string) (fsm.RemoveServer, bool) {
-	i := slices.IndexFunc(r, func(c fsm.RemoveServer) bool { return c.ID == id })
+func (r Removals) Get(id string) (schema.RemoveServer, bool) {
+	i := slices.IndexFunc(r, func(c schema.RemoveServer) bool { return c.ID == id })
 	if i < 0 {
-		return fsm.RemoveServer{}, false
+		return schema.RemoveServer{}, false
 	}
 	return r[i], true
 }
@@ -26,7 +26,7 @@ func (r Removals) IsComplete(id string) bool {
 
 // Find returns the removed server with the given id, name or address. If several removed servers
 // had that name or address, Find returns the latest.
-func (r Removals) Find(what string) (fsm.RemoveServer, bool) {
+func (r Removals) Find(what string) (schema.RemoveServer, bool) {
 	if c, ok := r.Get(what); ok {
 		return c, true
 	}
@@ -35,5 +35,5 @@ func (r Removals) Find(what string) (fsm.RemoveServer, bool) {
 			return c, true
 		}
 	}
-	return fsm.RemoveServer{}, false
+	return schema.RemoveServer{}, false
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // maxSnapshot is the largest snapshot that a server reads, in bytes. It has room for about 20
@@ -28,9 +29,9 @@ var errHalted = errors.New("an earlier entry could not be applied")
 // Hooks notify the node of changes in its replica. They run on Raft's goroutine, and must not block.
 // Each of them may be nil.
 type Hooks struct {
-	Applied  func(o fsm.Outcome, entryBytes int) // after every entry, before its commands are answered
-	Restored func()                              // a snapshot has replaced the table, so events were skipped
-	Halt     func(error)                         // an entry cannot be applied, or a snapshot is from a newer release
+	Applied  func(o schema.Outcome, entryBytes int) // after every entry, before its commands are answered
+	Restored func()                                 // a snapshot has replaced the table, so events were skipped
+	Halt     func(error)                            // an entry cannot be applied, or a snapshot is from a newer release
 
 	// Crash is called after a panic in the table, while the table is still locked. If it returns, the replica
 	// halts, and nobody may read the table any more.
@@ -39,7 +40,7 @@ type Hooks struct {
 
 // History is a history.Store. Apply and Skip run while the table is locked, and must not block.
 type History interface {
-	Apply(m *fsm.Machine, index uint64, appended time.Time, e fsm.Entry, o fsm.Outcome)
+	Apply(m *fsm.Machine, index uint64, appended time.Time, e schema.Entry, o schema.Outcome)
 	Skip(m *fsm.Machine, index uint64)
 	Flush()
 }
@@ -63,7 +64,7 @@ type Replica struct {
 	moved   chan struct{} // closed and replaced when index grows while WaitFor is waiting
 	waiting int
 	halted  bool
-	spare   []fsm.Result // see Recycle
+	spare   []schema.Result // see Recycle
 
 	unreadable error     // see Unreadable
 	checked    time.Time // when the table was last searched for flaws
@@ -74,7 +75,7 @@ type Replica struct {
 // New returns a replica with an empty table.
 func New(h Hooks) *Replica {
 	if h.Applied == nil {
-		h.Applied = func(fsm.Outcome, int) {}
+		h.Applied = func(schema.Outcome, int) {}
 	}
 	if h.Restored == nil {
 		h.Restored = func() {}
@@ -90,28 +91,28 @@ func New(h Hooks) *Replica {
 
 type decodedEntry struct {
 	data  []byte
-	entry fsm.Entry
+	entry schema.Entry
 }
 
 // Prepare decodes an entry that the leader is about to propose. After an error, the entry must stay out of the log,
 // because every server would stop at it. Apply uses the result, so the check costs no second decoding.
 func (r *Replica) Prepare(data []byte) error {
-	e, err := fsm.DecodeEntry(data)
+	e, err := schema.DecodeEntry(data)
 	if err == nil {
 		r.proposed.Store(&decodedEntry{data, e})
 	}
 	return err
 }
 
-func (r *Replica) decode(data []byte) (fsm.Entry, error) {
+func (r *Replica) decode(data []byte) (schema.Entry, error) {
 	p := r.proposed.Swap(nil)
 	if p != nil && bytes.Equal(p.data, data) {
 		return p.entry, nil
 	}
-	return fsm.DecodeEntry(data)
+	return schema.DecodeEntry(data)
 }
 
-// Apply implements raft.FSM. Its answer is an fsm.Outcome, or an error if the entry could not
+// Apply implements raft.FSM. Its answer is an schema.Outcome, or an error if the entry could not
 // be read. A node that cannot read an entry stops, because its table would then differ from
 // those of the other servers.
 func (r *Replica) Apply(l *raft.Log) any {
@@ -136,7 +137,7 @@ func (r *Replica) Apply(l *raft.Log) any {
 }
 
 // change applies a decoded entry.
-func (r *Replica) change(l *raft.Log, e fsm.Entry) (_ fsm.Outcome, crashed *Panic) {
+func (r *Replica) change(l *raft.Log, e schema.Entry) (_ schema.Outcome, crashed *Panic) {
 	r.mu.Lock()
 	defer func() {
 		value := recover()
@@ -160,7 +161,7 @@ func (r *Replica) change(l *raft.Log, e fsm.Entry) (_ fsm.Outcome, crashed *Pani
 }
 
 // Recycle lets the next entry use the memory of an outcome's results, which nobody may read any more.
-func (r *Replica) Recycle(results []fsm.Result) {
+func (r *Replica) Recycle(results []schema.Result) {
 	clear(results)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -210,7 +211,7 @@ func (r *Replica) Restore(rc io.ReadCloser) error {
 	m, err := fsm.Restore(b[8:])
 	if err != nil {
 		err = fmt.Errorf("restore snapshot: %w", err)
-		if errors.Is(err, fsm.ErrNewer) {
+		if errors.Is(err, schema.ErrNewer) {
 			r.Hooks.Halt(err) // otherwise the leader would send it again and again
 		}
 		return err
@@ -243,7 +244,7 @@ func (r *Replica) Exclusive(f func(*fsm.Machine)) {
 
 // Capture returns the replicated time and a copy of the table, which can be read while the
 // table changes.
-func (r *Replica) Capture() (fsm.Millis, *fsm.Snapshot) {
+func (r *Replica) Capture() (schema.Millis, *fsm.Snapshot) {
 	// RLock is not enough, here or in Snapshot. Taking a snapshot changes no hold or waiter, but it
 	// writes to the table, to mark its pages as shared.
 	r.mu.Lock()
@@ -266,14 +267,14 @@ func (r *Replica) Digest(ctx context.Context) (index uint64, digest string, err 
 
 // Now estimates the replicated time without asking the leader. The table's own time
 // advances only with log entries.
-func (r *Replica) Now() fsm.Millis {
+func (r *Replica) Now() schema.Millis {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.machine.Now() + fsm.Millis(time.Since(r.changed).Milliseconds())
+	return r.machine.Now() + schema.Millis(time.Since(r.changed).Milliseconds())
 }
 
 // Cause returns why a hold has ended. It remembers only the holds that ended most recently.
-func (r *Replica) Cause(f fsm.Fence) fsm.Cause {
+func (r *Replica) Cause(f schema.Fence) schema.Cause {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.ended.Cause(f)
@@ -281,10 +282,10 @@ func (r *Replica) Cause(f fsm.Fence) fsm.Cause {
 
 // HasEnded reports whether the hold with fence f is over: it was granted, and has since ended or is
 // now suspended.
-func (r *Replica) HasEnded(f fsm.Fence) bool {
+func (r *Replica) HasEnded(f schema.Fence) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	_, held := r.machine.LatestAsk(f, "", fsm.RequestID{}, nil)
+	_, held := r.machine.LatestAsk(f, "", schema.RequestID{}, nil)
 	return !held && f <= r.machine.Counts().Fence
 }
 

@@ -11,15 +11,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func entryOf(now fsm.Millis, commands ...fsm.Command) []byte {
-	e := fsm.Entry{Now: now}
+func entryOf(now schema.Millis, commands ...schema.Command) []byte {
+	e := schema.Entry{Now: now}
 	for _, c := range commands {
-		e.Proposals = append(e.Proposals, fsm.Proposal{Command: c})
+		e.Proposals = append(e.Proposals, schema.Proposal{Command: c})
 	}
-	return fsm.AppendEntry(nil, e)
+	return schema.AppendEntry(nil, e)
 }
 
 func persist(t *testing.T, r *Replica) []byte {
@@ -52,7 +52,7 @@ func persist(t *testing.T, r *Replica) []byte {
 func TestRestoreSetsTheAppliedIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := New(Hooks{})
-		r.Apply(&raft.Log{Index: 41, Data: entryOf(5, fsm.Acquire{Owner: "amy", Locks: []string{"a"}})})
+		r.Apply(&raft.Log{Index: 41, Data: entryOf(5, schema.Acquire{Owner: "amy", Locks: []string{"a"}})})
 		b := persist(t, r)
 
 		to := New(Hooks{})
@@ -87,7 +87,7 @@ func TestRestoreSetsTheAppliedIndex(t *testing.T) {
 func TestRestoreRefusesDamagedSnapshots(t *testing.T) {
 	r := New(Hooks{})
 	for i := range 20 {
-		r.Apply(&raft.Log{Index: uint64(i + 1), Data: entryOf(5, fsm.Acquire{Owner: "amy", Locks: []string{string(rune('a' + i))}})})
+		r.Apply(&raft.Log{Index: uint64(i + 1), Data: entryOf(5, schema.Acquire{Owner: "amy", Locks: []string{string(rune('a' + i))}})})
 	}
 	whole := persist(t, r)
 	before := r.machine.Digest()
@@ -114,7 +114,7 @@ func TestAnUnreadableEntryHalts(t *testing.T) {
 	if _, ok := r.Apply(&raft.Log{Index: 7, Data: []byte("garbage")}).(error); !ok || halted == nil {
 		t.Errorf("got halt with %v, want an error", halted)
 	}
-	if _, ok := r.Apply(&raft.Log{Index: 8, Data: entryOf(1, fsm.Acquire{Owner: "amy", Locks: []string{"a"}})}).(error); !ok {
+	if _, ok := r.Apply(&raft.Log{Index: 8, Data: entryOf(1, schema.Acquire{Owner: "amy", Locks: []string{"a"}})}).(error); !ok {
 		t.Error("a later entry was applied")
 	}
 	if r.AppliedIndex() != 0 || r.machine.Counts().Holds != 0 {
@@ -125,7 +125,7 @@ func TestAnUnreadableEntryHalts(t *testing.T) {
 // Raft would label such a snapshot with the index of the entry that the table lacks.
 func TestNoSnapshotAfterAnEntryThatCannotBeApplied(t *testing.T) {
 	r := New(Hooks{})
-	r.Apply(&raft.Log{Index: 1, Data: entryOf(5, fsm.Tick{})})
+	r.Apply(&raft.Log{Index: 1, Data: entryOf(5, schema.Tick{})})
 	persist(t, r)
 	r.Apply(&raft.Log{Index: 2, Data: []byte{0xff}})
 	if _, err := r.Snapshot(); err == nil {

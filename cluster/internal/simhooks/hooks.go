@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Hooks belong to one node.
@@ -34,6 +34,6 @@ type Server struct {
 
 // Gossip has the functions of gossip.Config that carry reports of deaths.
 type Gossip struct {
-	Deaths func() []fsm.ProcessGone
-	Heard  func(fsm.ProcessGone)
+	Deaths func() []schema.ProcessGone
+	Heard  func(schema.ProcessGone)
 }

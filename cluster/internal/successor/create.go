@@ -29,6 +29,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
@@ -59,7 +60,7 @@ func Create(id *datadir.Identity, addr string, log hclog.Logger) error {
 		now = from.Time.Add(time.Second)
 	}
 	settle := time.Duration(id.Seed.SettleMS) * time.Millisecond
-	table.Recover(uint32(now.Unix()), fsm.Millis(id.Seed.SettleMS))
+	table.Recover(uint32(now.Unix()), schema.Millis(id.Seed.SettleMS))
 	dir, server, cluster := filepath.Dir(id.SeedPath()), datadir.NewID(), datadir.SuccessorID(from.Cluster, now)
 	if err := wipe(dir); err != nil {
 		return fmt.Errorf("remove the data of the lost cluster: %w", err)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // crowd is a table with long queues of every kind. The host "mine" and the node "mine" have a few claims
@@ -14,22 +15,22 @@ type crowd struct {
 	*fsm.Machine
 	tb     testing.TB
 	seq    uint64
-	node   fsm.Incarnation
+	node   schema.Incarnation
 	boards []string
 
-	own, dir, board, licence, part fsm.Fence // holds: own has no waiters
-	pass                           fsm.Pass  // of the reservation of "rack"
-	waiter                         *fsm.Wait // nested, for "licence"
+	own, dir, board, licence, part schema.Fence // holds: own has no waiters
+	pass                           schema.Pass  // of the reservation of "rack"
+	waiter                         *schema.Wait // nested, for "licence"
 }
 
-var mine = fsm.Process{Host: "mine", PID: 1}
+var mine = schema.Process{Host: "mine", PID: 1}
 
 const failover = 60_000
 
 func emptyCrowd(tb testing.TB, boards int) *crowd {
 	c := &crowd{Machine: fsm.New(), tb: tb}
-	c.do(fsm.UseFormat{Format: fsm.LatestFormat})
-	c.node = c.do(fsm.NodeJoin{Name: "mine", Nonce: [16]byte{1}}).Node
+	c.do(schema.UseFormat{Format: schema.LatestFormat})
+	c.node = c.do(schema.NodeJoin{Name: "mine", Nonce: [16]byte{1}}).Node
 	for i := range boards {
 		c.boards = append(c.boards, fmt.Sprint("board", i))
 	}
@@ -38,15 +39,15 @@ func emptyCrowd(tb testing.TB, boards int) *crowd {
 
 func newCrowd(tb testing.TB, n, boards int) *crowd {
 	c := emptyCrowd(tb, boards)
-	c.do(fsm.SetSlots{Lock: "licence", Count: 2})
-	c.do(fsm.SetSlots{Lock: "rack", Count: 1})
+	c.do(schema.SetSlots{Lock: "licence", Count: 2})
+	c.do(schema.SetSlots{Lock: "rack", Count: 1})
 	c.own, c.dir = c.ask(want("own"), onMine).Fence, c.ask(want("dir"), onMine).Fence
 	c.licence = c.ask(want("licence"), slot, onMine).Fence
 	c.ask(want("licence"), slot)
 	for range boards {
 		c.board = c.ask(want(c.boards...), failsOver).Fence
 	}
-	c.pass.Seal = fsm.Seal{1}
+	c.pass.Seal = schema.Seal{1}
 	c.pass.Fence = c.ask(want("rack"), c.guest).Fence
 	c.part = c.ask(want("rack"), c.guest, slot).Fence
 	for i := range n {
@@ -54,7 +55,7 @@ func newCrowd(tb testing.TB, n, boards int) *crowd {
 			c.ask(want(c.boards...), onMine)
 			c.ask(want("rack"), c.guest, slot, onMine)
 			c.ask(want("licence"), slot, inside(c.dir), onMine)
-			_, c.waiter = c.Claim(fsm.Ask{Node: c.node, Seq: c.seq})
+			_, c.waiter = c.Claim(schema.Ask{Node: c.node, Seq: c.seq})
 		}
 		c.ask(want("dir"))
 		c.ask(want("rack"))
@@ -68,12 +69,12 @@ func newCrowd(tb testing.TB, n, boards int) *crowd {
 // twoPools has n holders of two pools, of which the younger half falls silent, and n waiters for both.
 func twoPools(tb testing.TB, n int) *crowd {
 	c := emptyCrowd(tb, 0)
-	c.Apply(fsm.Entry{Now: 1})
+	c.Apply(schema.Entry{Now: 1})
 	for i := range 2 * n {
 		a := want("cpu", "memory", fmt.Sprint("job", i))
-		a.Choice, a.Amounts = fsm.All, []fsm.Amount{{Take: 1, Count: uint32(n)}, {Take: 1, Count: uint32(n)}, {}}
+		a.Choice, a.Amounts = schema.All, []schema.Amount{{Take: 1, Count: uint32(n)}, {Take: 1, Count: uint32(n)}, {}}
 		if i >= n {
-			c.Apply(fsm.Entry{Now: 2})
+			c.Apply(schema.Entry{Now: 2})
 			a.Returned = true
 		} else if i >= n/2 {
 			a.Failover = failover
@@ -84,14 +85,14 @@ func twoPools(tb testing.TB, n int) *crowd {
 }
 
 // flooded has n jobs of each of two users in a pool of three slots. Every other job also takes a lock of its own.
-func flooded(pool fsm.SetSlots) func(testing.TB, int) *crowd {
+func flooded(pool schema.SetSlots) func(testing.TB, int) *crowd {
 	return func(tb testing.TB, n int) *crowd {
 		c := emptyCrowd(tb, 0)
 		pool.Lock, pool.Count = "gpu", 3
 		c.do(pool)
 		for i := range n {
 			a := want("gpu", fmt.Sprint("job", i))
-			a.Choice, a.Amounts = fsm.All, []fsm.Amount{{Take: 1}, {}}
+			a.Choice, a.Amounts = schema.All, []schema.Amount{{Take: 1}, {}}
 			c.ask(a, as(i%2))
 			c.ask(want("gpu"), slot, as(i%2))
 		}
@@ -99,13 +100,13 @@ func flooded(pool fsm.SetSlots) func(testing.TB, int) *crowd {
 	}
 }
 
-func as(user int) func(*fsm.Acquire) {
-	return func(a *fsm.Acquire) { a.User = fmt.Sprint("user", user) }
+func as(user int) func(*schema.Acquire) {
+	return func(a *schema.Acquire) { a.User = fmt.Sprint("user", user) }
 }
 
 func takeTurn(c *crowd) {
 	for i := range 6 {
-		c.do(fsm.Release{Fence: c.Holders("gpu")[0].Fence})
+		c.do(schema.Release{Fence: c.Holders("gpu")[0].Fence})
 		c.ask(want("gpu"), slot, as(i%2))
 	}
 }
@@ -114,13 +115,13 @@ func takeTurn(c *crowd) {
 // its slot, and one that waits for it. The holds own and part are the first such guest and its parent.
 func manyParts(tb testing.TB, n int) *crowd {
 	c := emptyCrowd(tb, 0)
-	c.do(fsm.SetSlots{Lock: "rack", Count: uint32(n + 1)})
-	c.pass.Seal = fsm.Seal{1}
-	c.pass.Fence = c.ask(want("rack"), c.guest, func(a *fsm.Acquire) { a.Terms.Take = uint32(n + 1) }).Fence
+	c.do(schema.SetSlots{Lock: "rack", Count: uint32(n + 1)})
+	c.pass.Seal = schema.Seal{1}
+	c.pass.Fence = c.ask(want("rack"), c.guest, func(a *schema.Acquire) { a.Terms.Take = uint32(n + 1) }).Fence
 	for i := range n {
-		ticket := fsm.Pass{Fence: c.pass.Fence, Seal: fsm.Seal{2, byte(i), byte(i >> 8)}}
-		under := func(a *fsm.Acquire) { a.Terms.Pass = ticket }
-		part := c.ask(want("rack"), c.guest, slot, failsOver, func(a *fsm.Acquire) { a.Guests, a.Notice, a.Terms.OwnSeal = true, 1000, ticket.Seal })
+		ticket := schema.Pass{Fence: c.pass.Fence, Seal: schema.Seal{2, byte(i), byte(i >> 8)}}
+		under := func(a *schema.Acquire) { a.Terms.Pass = ticket }
+		part := c.ask(want("rack"), c.guest, slot, failsOver, func(a *schema.Acquire) { a.Guests, a.Notice, a.Terms.OwnSeal = true, 1000, ticket.Seal })
 		guest := c.ask(want("rack"), under, slot)
 		c.ask(want("rack"), under, slot)
 		if i == 0 {
@@ -135,32 +136,34 @@ func passable(tb testing.TB, n int) *crowd {
 	c := emptyCrowd(tb, 0)
 	for range n / 2 {
 		a := want("cpu", "memory", "dir")
-		a.Choice, a.Amounts = fsm.All, []fsm.Amount{{Take: 1, Count: 1000}, {Take: 1, Count: 1000}, {}}
+		a.Choice, a.Amounts = schema.All, []schema.Amount{{Take: 1, Count: 1000}, {Take: 1, Count: 1000}, {}}
 		c.ask(a)
 	}
 	return c
 }
 
-func want(locks ...string) fsm.Acquire {
-	return fsm.Acquire{Locks: locks, Block: true, Autounlock: true, Process: fsm.Process{Host: "other", PID: 1}, Extras: fsm.Extras{Terms: new(fsm.Terms)}}
+func want(locks ...string) schema.Acquire {
+	return schema.Acquire{Locks: locks, Block: true, Autounlock: true, Process: schema.Process{Host: "other", PID: 1}, Extras: schema.Extras{Terms: new(schema.Terms)}}
 }
 
-type term = func(*fsm.Acquire)
+type term = func(*schema.Acquire)
 
-func slot(a *fsm.Acquire)             { a.Terms.Take = 1 }
-func urgent(a *fsm.Acquire)           { a.Priority = 10 }
-func onMine(a *fsm.Acquire)           { a.Process, a.Owner, a.Notice = mine, "me", 1000 }
-func failsOver(a *fsm.Acquire)        { a.Failover = failover }
-func (c *crowd) guest(a *fsm.Acquire) { a.Terms.Pass = c.pass }
-func inside(f fsm.Fence) term         { return func(a *fsm.Acquire) { a.Inside = []fsm.Outer{{Fence: f}} } }
+func slot(a *schema.Acquire)             { a.Terms.Take = 1 }
+func urgent(a *schema.Acquire)           { a.Priority = 10 }
+func onMine(a *schema.Acquire)           { a.Process, a.Owner, a.Notice = mine, "me", 1000 }
+func failsOver(a *schema.Acquire)        { a.Failover = failover }
+func (c *crowd) guest(a *schema.Acquire) { a.Terms.Pass = c.pass }
+func inside(f schema.Fence) term {
+	return func(a *schema.Acquire) { a.Inside = []schema.Outer{{Fence: f}} }
+}
 
-func (c *crowd) ask(a fsm.Acquire, terms ...term) fsm.Result {
+func (c *crowd) ask(a schema.Acquire, terms ...term) schema.Result {
 	c.seq++
 	a.Owner = fmt.Sprint("u", c.seq)
 	for _, add := range terms {
 		add(&a)
 	}
-	if *a.Terms == (fsm.Terms{}) {
+	if *a.Terms == (schema.Terms{}) {
 		a.Terms = nil
 	}
 	if a.Process != mine {
@@ -172,25 +175,25 @@ func (c *crowd) ask(a fsm.Acquire, terms ...term) fsm.Result {
 	return c.fromNode(a)
 }
 
-func (c *crowd) do(cmd fsm.Command) fsm.Result { return c.propose(fsm.Proposal{Command: cmd}) }
+func (c *crowd) do(cmd schema.Command) schema.Result { return c.propose(schema.Proposal{Command: cmd}) }
 
-func (c *crowd) fromNode(cmd fsm.Command) fsm.Result {
+func (c *crowd) fromNode(cmd schema.Command) schema.Result {
 	c.seq++
-	return c.propose(fsm.Proposal{Ask: fsm.Ask{Node: c.node, Seq: c.seq}, Floor: c.seq, Command: cmd})
+	return c.propose(schema.Proposal{Ask: schema.Ask{Node: c.node, Seq: c.seq}, Floor: c.seq, Command: cmd})
 }
 
-func (c *crowd) propose(p fsm.Proposal) fsm.Result {
-	r := c.Apply(fsm.Entry{Proposals: []fsm.Proposal{p}}).Results[0]
-	if r.Code != fsm.Done && r.Code != fsm.Granted && r.Code != fsm.Queued {
+func (c *crowd) propose(p schema.Proposal) schema.Result {
+	r := c.Apply(schema.Entry{Proposals: []schema.Proposal{p}}).Results[0]
+	if r.Code != schema.Done && r.Code != schema.Granted && r.Code != schema.Queued {
 		c.tb.Fatalf("%#v: %v %s", p.Command, r.Code, r.Reason)
 	}
 	return r
 }
 
 // runUntil lets the time pass, and returns the number of events of one kind.
-func (c *crowd) runUntil(end fsm.Millis, kind fsm.EventKind) (n int) {
+func (c *crowd) runUntil(end schema.Millis, kind schema.EventKind) (n int) {
 	for at, ok := c.NextDeadline(); ok && at <= end; at, ok = c.NextDeadline() {
-		for _, e := range c.Apply(fsm.Entry{Now: at}).Events {
+		for _, e := range c.Apply(schema.Entry{Now: at}).Events {
 			if e.Kind == kind {
 				n++
 			}
@@ -200,15 +203,15 @@ func (c *crowd) runUntil(end fsm.Millis, kind fsm.EventKind) (n int) {
 }
 
 func (c *crowd) reconnect() {
-	c.do(fsm.NodesAway{Nodes: []fsm.Incarnation{c.node}})
-	c.do(fsm.NodesBack{Nodes: []fsm.Incarnation{c.node}})
+	c.do(schema.NodesAway{Nodes: []schema.Incarnation{c.node}})
+	c.do(schema.NodesBack{Nodes: []schema.Incarnation{c.node}})
 }
 
 func (c *crowd) list() { Locks(c.Snapshot().Table(c.Now()), "") }
 
 func (c *crowd) failOver() {
 	silent := c.Counts().Holds / 2
-	granted := c.runUntil(3*failover, fsm.EventGranted)
+	granted := c.runUntil(3*failover, schema.EventGranted)
 	if granted != silent {
 		c.tb.Fatalf("%d of %d holds have failed over", granted, silent)
 	}
@@ -216,7 +219,7 @@ func (c *crowd) failOver() {
 
 func TestHostIsListedAsInTheWholeTable(t *testing.T) {
 	for _, c := range []*crowd{newCrowd(t, 80, 3), twoPools(t, 40)} {
-		c.do(fsm.NodesAway{Nodes: []fsm.Incarnation{c.node}})
+		c.do(schema.NodesAway{Nodes: []schema.Incarnation{c.node}})
 		c.ask(want("memory", "licence"), urgent)
 		c.ask(want("cpu", "job1"))
 		table := c.Snapshot().Table(c.Now())
@@ -226,7 +229,7 @@ func TestHostIsListedAsInTheWholeTable(t *testing.T) {
 				t.Errorf("%s: got %+v, want %+v", host, got, want)
 			}
 			for _, h := range got.Holds {
-				waiters := map[*fsm.Wait]bool{}
+				waiters := map[*schema.Wait]bool{}
 				for _, name := range h.Locks {
 					for w := range c.Queue(name) {
 						waiters[w] = true
@@ -255,7 +258,7 @@ func BenchmarkQueues(b *testing.B) {
 	request := func(name string, locks []string, terms ...term) {
 		run(name, func() {
 			c.ask(want(locks...), terms...)
-			c.do(fsm.Release{Owner: fmt.Sprint("u", c.seq), Locks: locks[:1]})
+			c.do(schema.Release{Owner: fmt.Sprint("u", c.seq), Locks: locks[:1]})
 		})
 	}
 	request("pool/plain", []string{"licence"}, slot)
@@ -266,12 +269,12 @@ func BenchmarkQueues(b *testing.B) {
 	run("host/reconnect", c.reconnect)
 	run("host/list", func() { OfHost(c.Machine, 0, "mine") })
 	run("roll-call", func() {
-		calls := c.runUntil(c.Now()+failover-1000, fsm.EventRollCall)
+		calls := c.runUntil(c.Now()+failover-1000, schema.EventRollCall)
 		if calls != c.QueueLen(c.boards[0]) {
 			c.tb.Fatalf("%d calls for %d waiters", calls, c.QueueLen(c.boards[0]))
 		}
 		for _, h := range c.Unrenewed() {
-			c.do(fsm.Renew{Owner: h.Owner, Fence: h.Fence})
+			c.do(schema.Renew{Owner: h.Owner, Fence: h.Fence})
 		}
 	})
 }

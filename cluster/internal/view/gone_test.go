@@ -3,17 +3,17 @@ package view
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 // killPod returns the hold of a job with files, whose end the ties have proved.
-func (c *crowd) killPod(boot string) *fsm.Hold {
-	pod, owner := fsm.Process{Host: "pod", PID: 1, Boot: boot + "/7"}, "ann-"+boot
-	f := c.fromNode(fsm.Acquire{Owner: owner, Locks: []string{"volume"}, Mode: fsm.Shared, Process: pod, Autounlock: true}).Fence
-	c.do(fsm.NoteWarning{Owner: owner, Fence: f, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesNamed}})
-	c.do(fsm.NoteGone{Ask: c.Hold(f).Ask, Grace: 1})
-	c.Apply(fsm.Entry{Now: c.Now() + 2})
+func (c *crowd) killPod(boot string) *schema.Hold {
+	pod, owner := schema.Process{Host: "pod", PID: 1, Boot: boot + "/7"}, "ann-"+boot
+	f := c.fromNode(schema.Acquire{Owner: owner, Locks: []string{"volume"}, Mode: schema.Shared, Process: pod, Autounlock: true}).Fence
+	c.do(schema.NoteWarning{Owner: owner, Fence: f, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesNamed}})
+	c.do(schema.NoteGone{Ask: c.Hold(f).Ask, Grace: 1})
+	c.Apply(schema.Entry{Now: c.Now() + 2})
 	return c.Hold(f)
 }
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testtable"
 )
@@ -31,17 +31,17 @@ type work struct {
 
 var tables = map[string]func(testing.TB, int) *crowd{
 	"crowd": func(tb testing.TB, n int) *crowd { return newCrowd(tb, n, 3) }, "pools": twoPools, "passable": passable,
-	"parts": manyParts, "capped": flooded(fsm.SetSlots{PerUser: 2}), "fair": flooded(fsm.SetSlots{Fair: true}),
+	"parts": manyParts, "capped": flooded(schema.SetSlots{PerUser: 2}), "fair": flooded(schema.SetSlots{Fair: true}),
 }
 
-func pauseOf(scope fsm.Scope, name string) func(*crowd) {
+func pauseOf(scope schema.Scope, name string) func(*crowd) {
 	return func(c *crowd) {
-		c.do(fsm.Pause{Scope: scope, Name: name, By: "root"})
-		c.do(fsm.Reclaim{Scope: scope, Name: name})
-		if scope == fsm.ScopeHost {
-			c.do(fsm.Vacate{Host: name, By: "root"})
+		c.do(schema.Pause{Scope: scope, Name: name, By: "root"})
+		c.do(schema.Reclaim{Scope: scope, Name: name})
+		if scope == schema.ScopeHost {
+			c.do(schema.Vacate{Host: name, By: "root"})
 		}
-		c.do(fsm.Unpause{Scope: scope, Name: name})
+		c.do(schema.Unpause{Scope: scope, Name: name})
 	}
 }
 
@@ -51,98 +51,101 @@ var works = []work{
 	{"Acquire inside a wanted hold", "crowd", flat, func(c *crowd) { c.ask(want("licence"), slot, inside(c.board)) }},
 	{"Acquire nested with a priority", "crowd", flat, func(c *crowd) { c.ask(want(c.boards...), urgent, inside(c.dir)) }},
 	{"Acquire again", "crowd", flat, func(c *crowd) { c.fromNode(c.waiter.Request) }},
-	{"Acquire the newest", "crowd", flat, func(c *crowd) { c.ask(want("dir"), func(a *fsm.Acquire) { a.Terms.Newest = true }) }},
+	{"Acquire the newest", "crowd", flat, func(c *crowd) { c.ask(want("dir"), func(a *schema.Acquire) { a.Terms.Newest = true }) }},
 	{"Acquire once", "crowd", flat, func(c *crowd) {
-		c.ask(want("dir"), urgent, func(a *fsm.Acquire) { a.Once = 1000 })
-		c.do(fsm.Release{Fence: c.dir})
-		c.do(fsm.Release{Fence: c.Counts().Fence})
+		c.ask(want("dir"), urgent, func(a *schema.Acquire) { a.Once = 1000 })
+		c.do(schema.Release{Fence: c.dir})
+		c.do(schema.Release{Fence: c.Counts().Fence})
 	}},
 	{"Acquire as a guest", "crowd", flat, func(c *crowd) { c.ask(want("rack"), c.guest); c.ask(want("rack"), c.guest, slot) }},
-	{"Release", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.licence}); c.do(fsm.Release{Fence: c.board}) }},
+	{"Release", "crowd", flat, func(c *crowd) { c.do(schema.Release{Fence: c.licence}); c.do(schema.Release{Fence: c.board}) }},
 	{"Release at a cap", "capped", flat, takeTurn},
 	{"Release in a fair pool", "fair", flat, takeTurn},
 	{"health beside a sweep", "fair", flat, func(c *crowd) { takeTurn(c); c.LongestCountedWait(0) }},
-	{"Release a part", "crowd", flat, func(c *crowd) { c.do(fsm.Release{Fence: c.part}) }},
+	{"Release a part", "crowd", flat, func(c *crowd) { c.do(schema.Release{Fence: c.part}) }},
 	{"Acquire beside many parts", "parts", flat, func(c *crowd) { c.ask(want("rack"), c.guest, slot) }},
 	{"Release among many parts", "parts", flat, func(c *crowd) {
-		c.do(fsm.Release{Fence: c.own})
-		c.do(fsm.Release{Fence: c.part})
+		c.do(schema.Release{Fence: c.own})
+		c.do(schema.Release{Fence: c.part})
 		c.ask(want("rack"), c.guest, slot)
 	}},
 	{"Acquire to continue a job", "crowd", flat, func(c *crowd) {
-		c.ask(want("board"), func(a *fsm.Acquire) { a.Job = fsm.Job{Resumes: true, Digest: 7} })
+		c.ask(want("board"), func(a *schema.Acquire) { a.Job = schema.Job{Resumes: true, Digest: 7} })
 		c.ask(want("board"))
 	}},
-	{"Output", "crowd", flat, func(c *crowd) { c.do(fsm.Output{Owner: "o", Locks: []string{"a"}, Fence: 1, Path: "/l"}) }},
-	{"Settle", "crowd", flat, func(c *crowd) { c.do(fsm.Settle{Fence: 1}) }},
-	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(fsm.Withdraw{Ask: c.waiter.Ask}) }},
+	{"Output", "crowd", flat, func(c *crowd) { c.do(schema.Output{Owner: "o", Locks: []string{"a"}, Fence: 1, Path: "/l"}) }},
+	{"Settle", "crowd", flat, func(c *crowd) { c.do(schema.Settle{Fence: 1}) }},
+	{"Withdraw", "crowd", flat, func(c *crowd) { c.do(schema.Withdraw{Ask: c.waiter.Ask}) }},
 	{"GiveUp", "crowd", flat, func(c *crowd) { c.do(c.waiter.Request.GiveUp(c.waiter.Ask, 0)) }},
 	{"Cancel", "crowd", flat, func(c *crowd) {
-		c.do(fsm.Cancel{Tickets: []fsm.Ticket{c.waiter.Ticket, c.waiter.Ticket - 1}, By: "root"})
+		c.do(schema.Cancel{Tickets: []schema.Ticket{c.waiter.Ticket, c.waiter.Ticket - 1}, By: "root"})
 	}},
-	{"Reserve Extend", "crowd", flat, func(c *crowd) { c.do(fsm.Reserve{Pass: c.pass}); c.do(fsm.Extend{Pass: c.pass, For: 1000}) }},
-	{"Break", "crowd", flat, func(c *crowd) { c.do(fsm.Break{Locks: []string{"licence"}, By: "root"}) }},
-	{"ProcessGone", "crowd", flat, func(c *crowd) { c.do(fsm.ProcessGone{Process: mine, Fences: []fsm.Fence{c.dir}}) }},
-	{"Unsure", "crowd", flat, func(c *crowd) { c.do(fsm.Unsure{Fence: c.dir, Process: c.Hold(c.dir).Process, Text: "why"}) }},
-	{"NoteChild", "crowd", flat, func(c *crowd) { c.do(fsm.NoteChild{Fence: c.dir}) }},
-	{"NoteHadTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteHadTies{Fences: []fsm.Fence{c.dir}}) }},
-	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(fsm.NoteTies{Fences: []fsm.Fence{c.dir}, Tied: true}) }},
+	{"Reserve Extend", "crowd", flat, func(c *crowd) { c.do(schema.Reserve{Pass: c.pass}); c.do(schema.Extend{Pass: c.pass, For: 1000}) }},
+	{"Break", "crowd", flat, func(c *crowd) { c.do(schema.Break{Locks: []string{"licence"}, By: "root"}) }},
+	{"ProcessGone", "crowd", flat, func(c *crowd) { c.do(schema.ProcessGone{Process: mine, Fences: []schema.Fence{c.dir}}) }},
+	{"Unsure", "crowd", flat, func(c *crowd) { c.do(schema.Unsure{Fence: c.dir, Process: c.Hold(c.dir).Process, Text: "why"}) }},
+	{"NoteChild", "crowd", flat, func(c *crowd) { c.do(schema.NoteChild{Fence: c.dir}) }},
+	{"NoteHadTies", "crowd", flat, func(c *crowd) { c.do(schema.NoteHadTies{Fences: []schema.Fence{c.dir}}) }},
+	{"NoteTies", "crowd", flat, func(c *crowd) { c.do(schema.NoteTies{Fences: []schema.Fence{c.dir}, Tied: true}) }},
 	{"NoteGone Synced", "crowd", flat, func(c *crowd) {
 		h := c.killPod("b")
-		c.do(fsm.Synced{Fence: h.Fence, GoneAt: h.GoneAt(), User: h.UserName(), Boot: h.Process.Boot})
+		c.do(schema.Synced{Fence: h.Fence, GoneAt: h.GoneAt(), User: h.UserName(), Boot: h.Process.Boot})
 	}},
-	{"HangUp", "crowd", flat, func(c *crowd) { c.do(fsm.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},
+	{"HangUp", "crowd", flat, func(c *crowd) { c.do(schema.HangUp{Ask: c.Hold(c.dir).Ask, Grace: 1000}) }},
 	{"Renew Move KeptBy NoteOutside NoteWarning NoteCheckpoint Stay NoteExit", "crowd", flat, func(c *crowd) {
-		c.do(fsm.Renew{Owner: "me", Fence: c.dir})
-		c.do(fsm.Move{Owner: "me", Fence: c.dir, Process: mine})
-		c.do(fsm.KeptBy{Owner: "me", Fence: c.dir, Text: "make"})
-		c.do(fsm.NoteOutside{Owner: "me", Fence: c.dir, Turn: 1, Text: "container db"})
-		c.do(fsm.Stay{Owner: "me", Fence: c.dir})
-		c.do(fsm.NoteExit{Fence: c.dir})
-		c.do(fsm.NoteWarning{Owner: "me", Fence: c.dir, Turn: 1, Text: "disk full"})
-		c.do(fsm.NoteCheckpoint{Owner: "me", Fence: c.dir, Turn: 1, Saved: 1000})
+		c.do(schema.Renew{Owner: "me", Fence: c.dir})
+		c.do(schema.Move{Owner: "me", Fence: c.dir, Process: mine})
+		c.do(schema.KeptBy{Owner: "me", Fence: c.dir, Text: "make"})
+		c.do(schema.NoteOutside{Owner: "me", Fence: c.dir, Turn: 1, Text: "container db"})
+		c.do(schema.Stay{Owner: "me", Fence: c.dir})
+		c.do(schema.NoteExit{Fence: c.dir})
+		c.do(schema.NoteWarning{Owner: "me", Fence: c.dir, Turn: 1, Text: "disk full"})
+		c.do(schema.NoteCheckpoint{Owner: "me", Fence: c.dir, Turn: 1, Saved: 1000})
 	}},
 	{"RenewHolds", "crowd", flat, func(c *crowd) {
-		c.do(fsm.RenewHolds{Renewals: []fsm.Renewal{fsm.Renew{Owner: "me", Fence: c.dir}.Short()}})
+		c.do(schema.RenewHolds{Renewals: []schema.Renewal{schema.Renew{Owner: "me", Fence: c.dir}.Short()}})
 	}},
 	{"Suspend Resume", "crowd", flat, func(c *crowd) {
 		for _, ended := range []bool{false, true} {
-			c.do(fsm.Suspend{Fence: c.dir, By: "root", Context: "file", ContextID: "1", Ended: ended})
+			c.do(schema.Suspend{Fence: c.dir, By: "root", Context: "file", ContextID: "1", Ended: ended})
 		}
-		c.do(fsm.Resume{Fence: c.dir, By: "root", ContextID: "1", Owner: "me"})
+		c.do(schema.Resume{Fence: c.dir, By: "root", ContextID: "1", Owner: "me"})
 	}},
-	{"NodesAway NodesBack NodeReturned", "crowd", flat, func(c *crowd) { c.reconnect(); c.fromNode(fsm.NodeReturned{}) }},
-	{"NodeGone NodeJoin", "crowd", flat, func(c *crowd) { c.do(fsm.NodeGone{Node: c.node}); c.do(fsm.NodeJoin{Name: "new", Nonce: [16]byte{2}}) }},
-	{"Forget", "crowd", flat, func(c *crowd) { c.do(fsm.Forget{Origins: []fsm.Origin{mine.Origin()}, Fence: c.part}) }},
-	{"Pause Reclaim Vacate Unpause a host", "crowd", flat, pauseOf(fsm.ScopeHost, "mine")},
-	{"Pause a lock", "crowd", flat, pauseOf(fsm.ScopeLock, "licence")},
-	{"SetSlots", "crowd", flat, func(c *crowd) { c.do(fsm.SetSlots{Lock: "licence", Count: 3}) }},
-	{"FindDeadlocks", "crowd", flat, func(c *crowd) { c.DeadlocksChanged(); c.do(fsm.FindDeadlocks{}) }},
+	{"NodesAway NodesBack NodeReturned", "crowd", flat, func(c *crowd) { c.reconnect(); c.fromNode(schema.NodeReturned{}) }},
+	{"NodeGone NodeJoin", "crowd", flat, func(c *crowd) {
+		c.do(schema.NodeGone{Node: c.node})
+		c.do(schema.NodeJoin{Name: "new", Nonce: [16]byte{2}})
+	}},
+	{"Forget", "crowd", flat, func(c *crowd) { c.do(schema.Forget{Origins: []schema.Origin{mine.Origin()}, Fence: c.part}) }},
+	{"Pause Reclaim Vacate Unpause a host", "crowd", flat, pauseOf(schema.ScopeHost, "mine")},
+	{"Pause a lock", "crowd", flat, pauseOf(schema.ScopeLock, "licence")},
+	{"SetSlots", "crowd", flat, func(c *crowd) { c.do(schema.SetSlots{Lock: "licence", Count: 3}) }},
+	{"FindDeadlocks", "crowd", flat, func(c *crowd) { c.DeadlocksChanged(); c.do(schema.FindDeadlocks{}) }},
 	{"Tick Vouch Reprieve Note NoteHosts RevokeToken SetMemory DropSchedules Dismiss Reopen RemoveServer", "crowd", flat, func(c *crowd) {
-		for _, cmd := range []fsm.Command{
-			fsm.Tick{},
-			fsm.Vouch{Fences: []fsm.Fence{c.board}},
-			fsm.Reprieve{},
-			fsm.Note{Action: "test"},
-			fsm.NoteHosts{Set: []fsm.Host{{Origin: mine.Origin()}}},
-			fsm.RevokeToken{ID: 1},
-			fsm.SetMemory{Bytes: 1 << 40},
-			fsm.DropSchedules{User: "nobody"},
-			fsm.Dismiss{Selection: fsm.Selection{Prefix: true}},
-			fsm.Reopen{Last: true},
-			fsm.RemoveServer{ID: "1"},
+		for _, cmd := range []schema.Command{
+			schema.Tick{},
+			schema.Vouch{Fences: []schema.Fence{c.board}},
+			schema.Reprieve{},
+			schema.Note{Action: "test"},
+			schema.NoteHosts{Set: []schema.Host{{Origin: mine.Origin()}}},
+			schema.RevokeToken{ID: 1},
+			schema.SetMemory{Bytes: 1 << 40},
+			schema.DropSchedules{User: "nobody"},
+			schema.Dismiss{Selection: schema.Selection{Prefix: true}},
+			schema.Reopen{Last: true},
+			schema.RemoveServer{ID: "1"},
 		} {
 			c.do(cmd)
 		}
 	}},
 	{"OrderOpen OrderReport OrderEnd", "crowd", flat, func(c *crowd) {
-		c.do(fsm.OrderOpen{Nonce: [16]byte{1}, By: "root", Action: "freeze", AllNodes: true, Timeout: 1000, Fence: c.dir})
-		c.do(fsm.OrderReport{Order: c.Counts().Order, Node: c.node, State: fsm.PartReady})
-		c.do(fsm.OrderEnd{Order: c.Counts().Order, By: "root", Reason: fsm.OrderThawed})
+		c.do(schema.OrderOpen{Nonce: [16]byte{1}, By: "root", Action: "freeze", AllNodes: true, Timeout: 1000, Fence: c.dir})
+		c.do(schema.OrderReport{Order: c.Counts().Order, Node: c.node, State: schema.PartReady})
+		c.do(schema.OrderEnd{Order: c.Counts().Order, By: "root", Reason: schema.OrderThawed})
 	}},
 	{"the list of a host", "crowd", flat, func(c *crowd) { OfHost(c.Machine, 0, "mine"); c.OnHost("mine") }},
 	{"the news for waiters", "crowd", flat, func(c *crowd) {
-		c.do(fsm.NoteHosts{Set: []fsm.Host{{Origin: mine.Origin(), State: fsm.HostSilent}}})
+		c.do(schema.NoteHosts{Set: []schema.Host{{Origin: mine.Origin(), State: schema.HostSilent}}})
 		Obstacles(c.Machine, 0, []Concern{{Lock: "licence"}, {Lock: "dir", Host: mine.Host, PID: mine.PID}})
 	}},
 	{"why", "crowd", flat, func(c *crowd) { LockOf(c.Machine, 0, "licence", "") }},
@@ -161,17 +164,17 @@ var works = []work{
 	}},
 
 	// These change or show whole queues, or search all names.
-	{"Unreserve", "crowd", linear, func(c *crowd) { c.do(fsm.Unreserve{Pass: c.pass}) }},
-	{"UseFormat", "crowd", linear, func(c *crowd) { c.do(fsm.UseFormat{Format: fsm.LatestFormat}) }},
+	{"Unreserve", "crowd", linear, func(c *crowd) { c.do(schema.Unreserve{Pass: c.pass}) }},
+	{"UseFormat", "crowd", linear, func(c *crowd) { c.do(schema.UseFormat{Format: schema.LatestFormat}) }},
 	{"PauseSlots ReclaimSlots UnpauseSlots", "crowd", linear, func(c *crowd) {
-		slots := fsm.PoolSlots{Lock: "licence", Slots: []uint32{0}}
-		c.do(fsm.PauseSlots{PoolSlots: slots})
-		c.do(fsm.ReclaimSlots(slots))
-		c.do(fsm.UnpauseSlots(slots))
+		slots := schema.PoolSlots{Lock: "licence", Slots: []uint32{0}}
+		c.do(schema.PauseSlots{PoolSlots: slots})
+		c.do(schema.ReclaimSlots(slots))
+		c.do(schema.UnpauseSlots(slots))
 	}},
-	{"Pause a prefix", "crowd", linear, pauseOf(fsm.ScopePrefix, "board")},
+	{"Pause a prefix", "crowd", linear, pauseOf(schema.ScopePrefix, "board")},
 	{"why for a user", "crowd", linear, func(c *crowd) { LockOf(c.Machine, 0, "licence", "_ann") }},
-	{"a roll call", "crowd", linear, func(c *crowd) { c.runUntil(failover, fsm.EventRollCall) }},
+	{"a roll call", "crowd", linear, func(c *crowd) { c.runUntil(failover, schema.EventRollCall) }},
 	{"the list of locks and pools", "pools", linear, func(c *crowd) { c.list(); Pools(c.Snapshot().Table(0)) }},
 	{"a failover of many holders", "pools", linear, (*crowd).failOver},
 	{"a failover of many parts", "parts", linear, func(c *crowd) {
@@ -179,11 +182,11 @@ var works = []work{
 		for range n {
 			c.ask(want("rack"), c.guest, slot)
 		}
-		c.runUntil(3*failover, fsm.EventGranted)
+		c.runUntil(3*failover, schema.EventGranted)
 	}},
 	{"passing", "passable", linear, func(c *crowd) {
-		r := c.ask(want("cpu"), func(a *fsm.Acquire) { a.Mode, a.Slots = fsm.Slots, 1000 })
-		c.do(fsm.Release{Fence: r.Fence})
+		r := c.ask(want("cpu"), func(a *schema.Acquire) { a.Mode, a.Slots = schema.Slots, 1000 })
+		c.do(schema.Release{Fence: r.Fence})
 	}},
 }
 
@@ -192,7 +195,7 @@ func TestEveryCommandIsMeasured(t *testing.T) {
 	for _, w := range works {
 		names += w.name + " "
 	}
-	for _, command := range testtable.Commands(t, "../../../fsm/[^.]*.go") {
+	for _, command := range testtable.Commands(t, "../../../fsm/schema/[^.]*.go") {
 		if !strings.Contains(names, " "+command+" ") {
 			t.Errorf("add the command %s to works", command)
 		}

@@ -3,18 +3,19 @@ package view
 import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // OfHost is like [OnHost], but reads the machine's indexes instead of the claims of other hosts.
-func OfHost(m *fsm.Machine, now fsm.Millis, host string) api.Locks {
-	holds, waits := m.From(m.FindOrigins(func(o fsm.Origin) bool { return m.Sites().Means(host, o) }))
+func OfHost(m *fsm.Machine, now schema.Millis, host string) api.Locks {
+	holds, waits := m.From(m.FindOrigins(func(o schema.Origin) bool { return m.Sites().Means(host, o) }))
 	return OfClaims(m, now, holds, waits)
 }
 
 // OfClaims describes some claims of a machine, and sorts the two lists. It takes the counts and places from indexes.
-func OfClaims(m *fsm.Machine, now fsm.Millis, holds []*fsm.Hold, waits []*fsm.Wait) api.Locks {
+func OfClaims(m *fsm.Machine, now schema.Millis, holds []*schema.Hold, waits []*schema.Wait) api.Locks {
 	t := Backdrop(m, now)
-	t.Holds, t.Waits, t.Away, t.Deadlocks = holds, waits, map[fsm.Ticket]bool{}, m.Deadlocks()
+	t.Holds, t.Waits, t.Away, t.Deadlocks = holds, waits, map[schema.Ticket]bool{}, m.Deadlocks()
 	t.Sort()
 	v := &View{table: t, cycles: cyclesOf(t), pools: map[string]api.Pool{}, waiters: countWaiters(t.Holds, m)}
 	var l api.Locks
@@ -32,7 +33,7 @@ func OfClaims(m *fsm.Machine, now fsm.Millis, holds []*fsm.Hold, waits []*fsm.Wa
 }
 
 // OnHost describes the holds and waiters of one host and its containers. A suspended hold is on no host.
-func OnHost(t fsm.Table, host string) (l api.Locks) {
+func OnHost(t schema.Table, host string) (l api.Locks) {
 	v := Of(t)
 	for i, h := range t.Holds {
 		if h.Suspended == nil && t.Sites.Means(host, h.Process.Origin()) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -34,7 +35,7 @@ func (l *Lock) noteKept(m *fsm.Machine) {
 		k := api.Kept{Owner: transport.ToUTF8(a.Owner), Place: m.Place(w, l.name), Slots: idle, Deferred: w.Deferred}
 		share := a.ShareOf(l.name)
 		switch {
-		case share.Mode != fsm.Slots && l.holds > 0:
+		case share.Mode != schema.Slots && l.holds > 0:
 			k.Needs = l.slots
 		case share.Take > idle && l.slots > 0:
 			k.Needs = share.Take
@@ -42,7 +43,7 @@ func (l *Lock) noteKept(m *fsm.Machine) {
 			k.Count = share.Count
 		default:
 			k.Also = transport.ListToUTF8(slices.DeleteFunc(slices.Clone(a.Locks), func(name string) bool { return name == l.name }))
-			if share.Mode == fsm.Slots {
+			if share.Mode == schema.Slots {
 				k.Slots = min(share.Take, idle)
 			}
 		}
@@ -74,7 +75,7 @@ func (l *Lock) noteHindrances(m *fsm.Machine) {
 }
 
 // noteHindrance returns api.Waiter.Hindrance, and notes the user or the room that it refers to. used has the slots of each user.
-func (l *Lock) noteHindrance(m *fsm.Machine, w *fsm.Wait, used map[string]uint32) string {
+func (l *Lock) noteHindrance(m *fsm.Machine, w *schema.Wait, used map[string]uint32) string {
 	switch pool, keptFor := m.HeldByCap(w, l.name); {
 	case pool == l.name && keptFor == nil:
 		if user := transport.ToUTF8(w.Request.UserName()); !slices.Contains(l.atCap, user) {
@@ -92,7 +93,7 @@ func (l *Lock) noteHindrance(m *fsm.Machine, w *fsm.Wait, used map[string]uint32
 	return ""
 }
 
-func (l *Lock) noteRoom(m *fsm.Machine, first *fsm.Wait, has uint32) {
+func (l *Lock) noteRoom(m *fsm.Machine, first *schema.Wait, has uint32) {
 	a := &first.Request
 	r := api.Room{
 		User: transport.ToUTF8(a.UserName()), Has: has, Needs: a.ShareOf(l.name).Take,

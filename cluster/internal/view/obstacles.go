@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -26,16 +27,16 @@ type Obstacle struct {
 }
 
 // Obstacles answers each concern. It reads no queue.
-func Obstacles(m *fsm.Machine, now fsm.Millis, concerns []Concern) [][]Obstacle {
-	doubts := slices.ContainsFunc(m.Hosts(), func(h *fsm.Host) bool { return h.State == fsm.HostSilent || h.State == fsm.HostUnwatched })
+func Obstacles(m *fsm.Machine, now schema.Millis, concerns []Concern) [][]Obstacle {
+	doubts := slices.ContainsFunc(m.Hosts(), func(h *schema.Host) bool { return h.State == schema.HostSilent || h.State == schema.HostUnwatched })
 	doubts = doubts || slices.ContainsFunc(concerns, func(c Concern) bool { return c.Lock == "" && hasGoneHold(m, c) })
 	found := make([][]Obstacle, len(concerns))
 	for i, c := range concerns {
 		name := transport.FromUTF8(c.Lock)
-		var holds []*fsm.Hold
+		var holds []*schema.Hold
 		switch {
 		case c.Lock == "":
-			found[i] = drainOf(m, now, fsm.Origin{Host: c.Host, Boot: c.Boot})
+			found[i] = drainOf(m, now, schema.Origin{Host: c.Host, Boot: c.Boot})
 		case c.PID != 0:
 			holds = holdsOfProcess(m, c, name)
 		case doubts:
@@ -57,7 +58,7 @@ func hasGoneHold(m *fsm.Machine, c Concern) bool {
 	if !ident.ParseBoot(c.Boot).InContainer() {
 		return false
 	}
-	for h := range m.HoldsFrom(fsm.Origin{Host: c.Host, Boot: c.Boot}) {
+	for h := range m.HoldsFrom(schema.Origin{Host: c.Host, Boot: c.Boot}) {
 		if h.GoneAt() != 0 {
 			return true
 		}
@@ -66,18 +67,18 @@ func hasGoneHold(m *fsm.Machine, c Concern) bool {
 }
 
 // drainOf returns the first drain that covers an origin, or nil.
-func drainOf(m *fsm.Machine, now fsm.Millis, o fsm.Origin) []Obstacle {
+func drainOf(m *fsm.Machine, now schema.Millis, o schema.Origin) []Obstacle {
 	for _, i := range m.Sites().Covering(m.Pauses(), nil, o) {
-		if m.Pauses()[i].Scope == fsm.ScopeHost {
-			alone := fsm.Table{Now: max(now, m.Now()), Clock: m.Clock(), Pauses: m.Pauses()[i : i+1]}
+		if m.Pauses()[i].Scope == schema.ScopeHost {
+			alone := schema.Table{Now: max(now, m.Now()), Clock: m.Clock(), Pauses: m.Pauses()[i : i+1]}
 			return []Obstacle{{Drain: &Pauses(alone).Pauses[0]}}
 		}
 	}
 	return nil
 }
 
-func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*fsm.Hold) {
-	for h := range m.HoldsFrom(fsm.Origin{Host: c.Host, Boot: c.Boot}) {
+func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*schema.Hold) {
+	for h := range m.HoldsFrom(schema.Origin{Host: c.Host, Boot: c.Boot}) {
 		if h.Process.PID == c.PID && slices.Contains(h.Locks, lock) && len(holds) < transport.MaxNews {
 			holds = append(holds, h)
 		}
@@ -87,7 +88,7 @@ func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*fsm.Hold) 
 
 // doubtedHolds returns the holds that a sync can end, because each needs a waiter of its own host and user.
 // If there are none, it returns doubtedHold.
-func doubtedHolds(m *fsm.Machine, lock string) (gone []*fsm.Hold) {
+func doubtedHolds(m *fsm.Machine, lock string) (gone []*schema.Hold) {
 	holders := m.Holders(lock)
 	for _, h := range holders {
 		if h.GoneAt() != 0 && len(gone) < transport.MaxNews {
@@ -102,17 +103,17 @@ func doubtedHolds(m *fsm.Machine, lock string) (gone []*fsm.Hold) {
 
 // doubtedHold prefers a hold of a silent host that may never end, then another one of a silent host, and then
 // an unwatched one that may never end.
-func doubtedHold(m *fsm.Machine, holders []*fsm.Hold) (one []*fsm.Hold) {
+func doubtedHold(m *fsm.Machine, holders []*schema.Hold) (one []*schema.Hold) {
 	silent := false
 	for _, h := range holders {
 		switch host := m.Hosts().Doubt(h); {
 		case host == nil:
-		case host.State == fsm.HostSilent && !h.EndsBySilence():
-			return []*fsm.Hold{h}
-		case host.State == fsm.HostSilent && !silent:
-			one, silent = []*fsm.Hold{h}, true
+		case host.State == schema.HostSilent && !h.EndsBySilence():
+			return []*schema.Hold{h}
+		case host.State == schema.HostSilent && !silent:
+			one, silent = []*schema.Hold{h}, true
 		case one == nil && !h.EndsBySilence():
-			one = []*fsm.Hold{h}
+			one = []*schema.Hold{h}
 		}
 	}
 	return one

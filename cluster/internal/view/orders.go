@@ -6,6 +6,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -14,7 +15,7 @@ import (
 const unknown = "unknown"
 
 // Event describes an event to watchers.
-func Event(e fsm.Event) api.Event {
+func Event(e schema.Event) api.Event {
 	if e.OfOrder() {
 		d := api.Event{Kind: e.Kind.String(), Order: uint64(e.Order.ID), Action: e.Order.Action, By: e.Order.By, AtMS: uint64(e.At), Time: int64(e.Unix)}
 		for _, p := range e.Order.Parts {
@@ -30,24 +31,24 @@ func Event(e fsm.Event) api.Event {
 		Mode: e.Mode.String(), Host: e.Process.Host, PID: e.Process.PID, By: transport.ToUTF8(e.By), Context: e.Context, AtMS: uint64(e.At),
 		Numbers: e.Slots, Takes: e.Takes, Time: int64(e.Unix),
 	}
-	if e.Kind == fsm.EventReleased && e.Hold != nil {
+	if e.Kind == schema.EventReleased && e.Hold != nil {
 		addResult(&d, e)
 	}
 	if e.GaveUp {
-		d.Verdict, d.Failed = fsm.VerdictFailed.String(), true
+		d.Verdict, d.Failed = schema.VerdictFailed.String(), true
 	}
-	if e.Cause != fsm.CauseNone {
+	if e.Cause != schema.CauseNone {
 		d.Cause = e.Cause.String()
 	}
-	if e.Cause == fsm.CauseUnfit {
+	if e.Cause == schema.CauseUnfit {
 		d.By, d.ReasonText = "", d.By
 	}
 	return d
 }
 
 // NodesAway returns the set of disconnected nodes.
-func NodesAway(m *fsm.Machine) map[fsm.Incarnation]bool {
-	away := make(map[fsm.Incarnation]bool)
+func NodesAway(m *fsm.Machine) map[schema.Incarnation]bool {
+	away := make(map[schema.Incarnation]bool)
 	for _, node := range m.Nodes() {
 		if node.Away {
 			away[node.Incarnation] = true
@@ -60,7 +61,7 @@ func NodesAway(m *fsm.Machine) map[fsm.Incarnation]bool {
 // because such a node thaws by itself and cannot report that.
 //
 // The parameter now is the replicated time.
-func Order(o *fsm.Order, away map[fsm.Incarnation]bool, now fsm.Millis) api.OrderInfo {
+func Order(o *schema.Order, away map[schema.Incarnation]bool, now schema.Millis) api.OrderInfo {
 	i := api.OrderInfo{
 		ID: uint64(o.ID), Action: o.Action, Spec: specOf(o), By: o.By,
 		State: o.State.String(), Nodes: make([]api.OrderNode, 0, len(o.Parts)),
@@ -80,17 +81,17 @@ func Order(o *fsm.Order, away map[fsm.Incarnation]bool, now fsm.Millis) api.Orde
 	if o.IsOver() {
 		i.Reason, i.ReasonText = o.Reason.String(), Reason(o)
 	}
-	if o.Reason == fsm.OrderFailed && o.Who == "" { // no node has failed, but some were too slow
+	if o.Reason == schema.OrderFailed && o.Who == "" { // no node has failed, but some were too slow
 		if i.TimedOutIn = api.OrderFreezing; o.Went == 0 {
 			i.TimedOutIn = api.OrderPreparing
 		}
 	}
 	for _, p := range o.Parts {
 		n := api.OrderNode{Node: p.Name, State: p.State.String(), Text: p.Text, TookMS: uint64(p.Took), Partial: explain.PartialFreeze(p.Text)}
-		if away[p.Node] && p.State < fsm.PartFailed {
+		if away[p.Node] && p.State < schema.PartFailed {
 			n.State = unknown
 		}
-		if p.Cause != fsm.ThawNone {
+		if p.Cause != schema.ThawNone {
 			n.Cause = p.Cause.String()
 		}
 		i.Nodes = append(i.Nodes, n)
@@ -99,7 +100,7 @@ func Order(o *fsm.Order, away map[fsm.Incarnation]bool, now fsm.Millis) api.Orde
 }
 
 // specOf returns an order's specification as JSON. If it is not valid JSON, it becomes a string.
-func specOf(o *fsm.Order) json.RawMessage {
+func specOf(o *schema.Order) json.RawMessage {
 	switch {
 	case len(o.Spec) == 0:
 		return nil
@@ -112,43 +113,43 @@ func specOf(o *fsm.Order) json.RawMessage {
 
 // State returns the state with the given name. For an unknown name, it returns the first
 // state, preparing.
-func State(name string) fsm.OrderState {
-	s := fsm.OrderClosed
-	for s > fsm.OrderPreparing && s.String() != name {
+func State(name string) schema.OrderState {
+	s := schema.OrderClosed
+	for s > schema.OrderPreparing && s.String() != name {
 		s--
 	}
 	return s
 }
 
 // Reason says why an order has ended.
-func Reason(o *fsm.Order) string {
+func Reason(o *schema.Order) string {
 	switch o.Reason {
-	case fsm.OrderThawed:
+	case schema.OrderThawed:
 		return "thawed by " + o.Who
-	case fsm.OrderDeadline:
+	case schema.OrderDeadline:
 		if o.Who != "" {
 			return "its deadline has passed, by the clock of node " + o.Who
 		}
 		return "its deadline has passed"
-	case fsm.OrderRequester:
+	case schema.OrderRequester:
 		if o.Who != "" {
 			return fmt.Sprintf("node %s, which had asked for it, is disconnected or gone", o.Who)
 		}
 		return "the client that had asked for it has gone"
-	case fsm.OrderFailed:
+	case schema.OrderFailed:
 		if o.Who != "" {
 			return fmt.Sprintf("node %s: %s", o.Who, o.Text)
 		}
 		return o.Text
-	case fsm.OrderNodeAway:
+	case schema.OrderNodeAway:
 		return fmt.Sprintf("node %s is disconnected", o.Who)
-	case fsm.OrderNodeGone:
+	case schema.OrderNodeGone:
 		return fmt.Sprintf("node %s was restarted, or was disconnected for too long", o.Who)
-	case fsm.OrderNodeLeft:
+	case schema.OrderNodeLeft:
 		return fmt.Sprintf("node %s was stopped or removed", o.Who)
-	case fsm.OrderQuorum:
+	case schema.OrderQuorum:
 		return fmt.Sprintf("node %s was disconnected from the leader, and thawed by itself", o.Who)
-	case fsm.OrderLock:
+	case schema.OrderLock:
 		return fmt.Sprintf("the hold that it depended on has ended (fence %d)", o.Fence)
 	}
 	return ""

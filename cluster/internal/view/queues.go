@@ -5,25 +5,25 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // queues is an fsm.Machine, or the waiters of a table by lock.
 type queues interface {
-	Queue(lock string) iter.Seq[*fsm.Wait]
+	Queue(lock string) iter.Seq[*schema.Wait]
 	QueueLen(lock string) int
 }
 
-type tableQueues map[string][]*fsm.Wait
+type tableQueues map[string][]*schema.Wait
 
-func (q tableQueues) Queue(lock string) iter.Seq[*fsm.Wait] { return slices.Values(q[lock]) }
-func (q tableQueues) QueueLen(lock string) int              { return len(q[lock]) }
+func (q tableQueues) Queue(lock string) iter.Seq[*schema.Wait] { return slices.Values(q[lock]) }
+func (q tableQueues) QueueLen(lock string) int                 { return len(q[lock]) }
 
 // placeOf returns the worst place of a waiter that needs all its locks, and otherwise the best.
-func placeOf(w *fsm.Wait, placeIn func(lock string) int) int {
+func placeOf(w *schema.Wait, placeIn func(lock string) int) int {
 	place := placeIn(w.Request.Locks[0])
 	for _, name := range w.Request.Locks[1:] {
-		if w.Request.Choice == fsm.All {
+		if w.Request.Choice == schema.All {
 			place = max(place, placeIn(name))
 		} else {
 			place = min(place, placeIn(name))
@@ -34,7 +34,7 @@ func placeOf(w *fsm.Wait, placeIn func(lock string) int) int {
 
 // countWaiters returns for each hold how many requests wait for any of its locks. It adds up a hold's
 // queues from the longest one, which it need not read. Holds of the same pools share these sums.
-func countWaiters(holds []*fsm.Hold, q queues) []int {
+func countWaiters(holds []*schema.Hold, q queues) []int {
 	type sum struct {
 		earlier *int
 		lock    string

@@ -4,25 +4,25 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Until its ticket is stored, a reservation has a process and a lease, as a running job has.
 func TestReservationIsNoReplicaOfAService(t *testing.T) {
-	seal := fsm.Seal{1}
-	reserve := func(job string) fsm.Acquire {
-		a := fsm.Acquire{Owner: "a_1_ann", Locks: []string{"web"}, Call: fsm.Call{Name: job, Digest: 1}}
-		a.Process, a.Autounlock, a.Lease = fsm.Process{Host: "a", PID: 1}, true, 30_000
-		a.Terms = &fsm.Terms{Pass: fsm.Pass{Seal: seal}}
+	seal := schema.Seal{1}
+	reserve := func(job string) schema.Acquire {
+		a := schema.Acquire{Owner: "a_1_ann", Locks: []string{"web"}, Call: schema.Call{Name: job, Digest: 1}}
+		a.Process, a.Autounlock, a.Lease = schema.Process{Host: "a", PID: 1}, true, 30_000
+		a.Terms = &schema.Terms{Pass: schema.Pass{Seal: seal}}
 		return a
 	}
 	for name, c := range map[string]struct {
-		commands []fsm.Command
+		commands []schema.Command
 		why      string
 	}{
-		"new":                 {[]fsm.Command{reserve("")}, "no job name"},
-		"new, of another job": {[]fsm.Command{reserve("backup")}, "its job is backup"},
-		"finished":            {[]fsm.Command{reserve(""), fsm.Reserve{Pass: fsm.Pass{Fence: 1, Seal: seal}}}, "reserv"},
+		"new":                 {[]schema.Command{reserve("")}, "no job name"},
+		"new, of another job": {[]schema.Command{reserve("backup")}, "its job is backup"},
+		"finished":            {[]schema.Command{reserve(""), schema.Reserve{Pass: schema.Pass{Fence: 1, Seal: seal}}}, "reserv"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := Service(tableAfter(t, c.commands...), 5000, ServiceQuery{Lock: []byte("web"), Job: []byte("web")})

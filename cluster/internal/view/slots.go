@@ -6,13 +6,13 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // Pools describes the pools of a table, sorted by name.
-func Pools(t fsm.Table) []api.Pool {
+func Pools(t schema.Table) []api.Pool {
 	pools := heldPools(t)
 	for _, stored := range t.Pools {
 		pools[stored.Lock] = api.Pool{
@@ -21,7 +21,7 @@ func Pools(t fsm.Table) []api.Pool {
 		}
 	}
 	for _, p := range t.Pauses {
-		if pool := pools[p.Name]; p.Scope == fsm.ScopeSlot && pool.Stopped == "" {
+		if pool := pools[p.Name]; p.Scope == schema.ScopeSlot && pool.Stopped == "" {
 			pool.Stopped = explain.SlotRanges(Stopped(t.Pauses, p.Name))
 			pools[p.Name] = pool
 		}
@@ -42,12 +42,12 @@ func Pools(t fsm.Table) []api.Pool {
 }
 
 // PoolUsers sums up the holders and waiters of a pool by user. Those with the most slots come first.
-func PoolUsers(t fsm.Table, name string) []api.PoolUser {
+func PoolUsers(t schema.Table, name string) []api.PoolUser {
 	users := make(map[string]api.PoolUser)
 	for _, h := range t.Holds {
 		if h.Under() == 0 && slices.Contains(h.Locks, name) {
 			u := users[h.UserName()]
-			if share := h.ShareOf(name); share.Mode == fsm.Slots {
+			if share := h.ShareOf(name); share.Mode == schema.Slots {
 				u.Slots += share.Take
 			} else {
 				u.Slots = t.Pools.Count(name)
@@ -75,7 +75,7 @@ func PoolUsers(t fsm.Table, name string) []api.PoolUser {
 }
 
 // heldPools returns Used and Count for each pool that is held. A hold in another mode than slots fills it.
-func heldPools(t fsm.Table) map[string]api.Pool {
+func heldPools(t schema.Table) map[string]api.Pool {
 	pools := make(map[string]api.Pool)
 	for _, h := range t.Holds {
 		if h.Under() != 0 {
@@ -83,7 +83,7 @@ func heldPools(t fsm.Table) map[string]api.Pool {
 		}
 		for _, name := range h.Locks {
 			share, stored := h.ShareOf(name), t.Pools.Count(name)
-			if share.Mode == fsm.Slots {
+			if share.Mode == schema.Slots {
 				p := pools[name]
 				smallest := cmp.Or(min(p.Count, share.Count), p.Count, share.Count)
 				pools[name] = api.Pool{Used: p.Used + share.Take, Count: cmp.Or(stored, smallest)}
@@ -96,7 +96,7 @@ func heldPools(t fsm.Table) map[string]api.Pool {
 }
 
 // takesOf returns api.Waiter.Takes for the amounts of a request.
-func takesOf(amounts []fsm.Amount) (takes []uint32) {
+func takesOf(amounts []schema.Amount) (takes []uint32) {
 	for _, a := range amounts {
 		takes = append(takes, a.Take)
 	}

@@ -3,14 +3,14 @@ package view
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestPartsOfAJobAreNoUsualDuration(t *testing.T) {
-	resumes := fsm.Job{Reports: true, Resumes: true}
-	finished := &fsm.Run{Took: 20, Exit: fsm.Exited(0), Job: resumes}
-	plain := &fsm.Run{Took: 500, Exit: fsm.Exited(0), Job: fsm.Job{Reports: true}}
-	want := func(took int64, runs ...*fsm.Run) {
+	resumes := schema.Job{Reports: true, Resumes: true}
+	finished := &schema.Run{Took: 20, Exit: schema.Exited(0), Job: resumes}
+	plain := &schema.Run{Took: 500, Exit: schema.Exited(0), Job: schema.Job{Reports: true}}
+	want := func(took int64, runs ...*schema.Run) {
 		t.Helper()
 		var got int64
 		median := usual(runs)
@@ -22,7 +22,7 @@ func TestPartsOfAJobAreNoUsualDuration(t *testing.T) {
 		}
 	}
 	want(20, finished)
-	for _, part := range []*fsm.Run{{Cause: fsm.CauseFailover}, {Cause: fsm.CauseDrained, Exit: fsm.Exited(169)}, {Exit: fsm.ExitSaved}} {
+	for _, part := range []*schema.Run{{Cause: schema.CauseFailover}, {Cause: schema.CauseDrained, Exit: schema.Exited(169)}, {Exit: schema.ExitSaved}} {
 		part.Took, part.Job = 10, resumes
 		want(0, part)
 		want(0, part, finished)
@@ -31,9 +31,9 @@ func TestPartsOfAJobAreNoUsualDuration(t *testing.T) {
 }
 
 func TestEveryKindOfSuccessGivesTheUsualDuration(t *testing.T) {
-	failed := &fsm.Run{Took: 1, Exit: fsm.Exited(1)}
-	for _, exit := range []fsm.Exit{fsm.Exited(0), fsm.Accepted(0), fsm.Accepted(24)} {
-		got := *usual([]*fsm.Run{failed, failed, {Took: 500, Exit: exit}})
+	failed := &schema.Run{Took: 1, Exit: schema.Exited(1)}
+	for _, exit := range []schema.Exit{schema.Exited(0), schema.Accepted(0), schema.Accepted(24)} {
+		got := *usual([]*schema.Run{failed, failed, {Took: 500, Exit: exit}})
 		if got != 500 {
 			t.Errorf("exit %d: got %d ms, want the 500 ms of the success", exit, got)
 		}

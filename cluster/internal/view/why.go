@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -22,7 +23,7 @@ const maxListed = 20
 // Lock is a copy of the part of the table that explains one lock.
 type Lock struct {
 	name         string
-	table        fsm.Table // with the listed holds and waiters only
+	table        schema.Table // with the listed holds and waiters only
 	places       []int
 	hindrances   []string // for each listed waiter
 	holds, queue int
@@ -30,27 +31,27 @@ type Lock struct {
 	idleStopped  uint32
 	barred       []api.Barred
 	portion      uint32
-	maxHold      fsm.Millis
+	maxHold      schema.Millis
 	perUser      uint32
 	atCap        []string
 	rooms        []api.Room
 	kept         []api.Kept
-	runs         []*fsm.Run
-	cycle        *fsm.Cycle
+	runs         []*schema.Run
+	cycle        *schema.Cycle
 }
 
 // LockOf copies the state of one lock from the table. The parameter now is the table's present
 // time. The copy contains the first maxListed waiters. So that users can find themselves in a long
 // queue, it also contains up to maxListed later waiters whose owner ends with the string asker.
-func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
+func LockOf(m *fsm.Machine, now schema.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
 	used, count := m.Slots(name)
 	idleStopped := IdleStopped(m.Pauses(), name, count, holds)
 	if i := firstInTrouble(m, max(now, m.Now()), holds); i >= maxListed {
 		holds[maxListed-1] = holds[i]
 	}
-	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: fsm.Table{
-		Now: max(now, m.Now()), Holds: holds[:min(len(holds), maxListed)], Away: map[fsm.Ticket]bool{}, Pauses: m.Pauses(), Hosts: m.Hosts(), Sites: m.Sites(), Settled: m.Settled(),
+	l := &Lock{name: name, holds: len(holds), runs: m.Runs(name), table: schema.Table{
+		Now: max(now, m.Now()), Holds: holds[:min(len(holds), maxListed)], Away: map[schema.Ticket]bool{}, Pauses: m.Pauses(), Hosts: m.Hosts(), Sites: m.Sites(), Settled: m.Settled(),
 	}}
 	l.table.Clock, l.table.Deadlocks = m.Clock(), m.Deadlocks()
 	cycles := cyclesOf(l.table)
@@ -76,23 +77,23 @@ func LockOf(m *fsm.Machine, now fsm.Millis, name, asker string) *Lock {
 }
 
 // firstInTrouble returns the index of a hold that needs a person, or else of one whose host is in doubt, or -1.
-func firstInTrouble(m *fsm.Machine, now fsm.Millis, holds []*fsm.Hold) int {
+func firstInTrouble(m *fsm.Machine, now schema.Millis, holds []*schema.Hold) int {
 	if len(holds) <= maxListed {
 		return -1 // all are listed
 	}
-	if i := slices.IndexFunc(holds, func(h *fsm.Hold) bool { return m.Finding(h, now).NeedsPerson() }); i >= 0 {
+	if i := slices.IndexFunc(holds, func(h *schema.Hold) bool { return m.Finding(h, now).NeedsPerson() }); i >= 0 {
 		return i
 	}
-	return slices.IndexFunc(holds, func(h *fsm.Hold) bool { return m.Hosts().Doubt(h) != nil || h.Unsure() != "" })
+	return slices.IndexFunc(holds, func(h *schema.Hold) bool { return m.Hosts().Doubt(h) != nil || h.Unsure() != "" })
 }
 
 // HoldersOf copies all holds of one lock, and neither its queue nor its runs.
-func HoldersOf(m *fsm.Machine, now fsm.Millis, name string) *Lock {
+func HoldersOf(m *fsm.Machine, now schema.Millis, name string) *Lock {
 	return lockWith(m, now, name, m.Holders(name))
 }
 
 // lockWith returns a Lock that lists only the given holds.
-func lockWith(m *fsm.Machine, now fsm.Millis, name string, holds []*fsm.Hold) *Lock {
+func lockWith(m *fsm.Machine, now schema.Millis, name string, holds []*schema.Hold) *Lock {
 	l := &Lock{name: name, holds: len(holds), queue: m.QueueLen(name)}
 	l.table = Backdrop(m, now)
 	l.table.Holds = holds
@@ -101,16 +102,16 @@ func lockWith(m *fsm.Machine, now fsm.Millis, name string, holds []*fsm.Hold) *L
 }
 
 // NoCommands lets [Lock.Why] leave out the command lines.
-func NoCommands(list []fsm.Process) []string { return make([]string, len(list)) }
+func NoCommands(list []schema.Process) []string { return make([]string, len(list)) }
 
 // Why describes the lock. It calls the parameter commands to get the command lines of the holders.
-func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why {
+func (l *Lock) Why(now time.Time, commands func([]schema.Process) []string) api.Why {
 	name, list := transport.ToUTF8(l.name), Select(l.table, l.name, "")
 	why := api.Why{Lock: name, Holds: l.holds, Queue: l.queue, Holders: []api.Holder{}, Waiters: []api.Waiter{}, Runs: []api.Run{}, Usual: usual(l.runs)}
 	why.Used, why.Slots, why.Kept = l.used, l.slots, slices.Clone(l.kept)
 	why.PerUser, why.AtCap, why.Rooms, why.Barred = l.perUser, l.atCap, l.rooms, l.barred
 	why.Portion, why.MaxHold = l.portion, uint64(l.maxHold)
-	var processes []fsm.Process
+	var processes []schema.Process
 	for _, h := range l.table.Holds {
 		processes = append(processes, h.Process)
 	}
@@ -121,7 +122,7 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 		h.Lock, h.Locks, h.Waiters = name, []string{name}, l.queue
 		h.NeedsPerson = l.table.Holds[i].Standing(l.table.Hosts, l.table.Now).NeedsPerson(l.queue > 0)
 		if run := l.table.Holds[i].Run; run != nil {
-			h.GrantedAgo, h.Once = int64(run.At.Until(fsm.Moment{Table: l.table.Now, Unix: fsm.Millis(now.UnixMilli())})), run.Once
+			h.GrantedAgo, h.Once = int64(run.At.Until(schema.Moment{Table: l.table.Now, Unix: schema.Millis(now.UnixMilli())})), run.Once
 		}
 		h.Began = now.UnixMilli() - h.GrantedAgo
 		why.Holders = append(why.Holders, h)
@@ -152,13 +153,13 @@ func (l *Lock) Why(now time.Time, commands func([]fsm.Process) []string) api.Why
 	return why
 }
 
-func describeRun(r *fsm.Run) api.Run {
+func describeRun(r *schema.Run) api.Run {
 	v := r.Job.Judge(r.Cause, r.Exit)
 	d := api.Run{
 		Fence: uint64(r.Fence), Owner: transport.ToUTF8(r.Owner), Host: r.Host,
 		Began: int64(r.At.Unix), Took: int64(r.Took), Cause: r.Cause.String(), By: transport.ToUTF8(r.By), Once: r.Once,
-		User: transport.ToUTF8(r.User), Verdict: v.String(), Failed: v == fsm.VerdictFailed,
-		Saved: r.Exit == fsm.ExitSaved && r.Job.Saved(r.Cause, r.Exit),
+		User: transport.ToUTF8(r.User), Verdict: v.String(), Failed: v == schema.VerdictFailed,
+		Saved: r.Exit == schema.ExitSaved && r.Job.Saved(r.Cause, r.Exit),
 	}
 	if status, known := r.Exit.Status(); known {
 		d.Status = new(int(status))
@@ -168,27 +169,27 @@ func describeRun(r *fsm.Run) api.Run {
 
 // usual returns the median duration of runs, or nil. Failed runs tend to end early, so
 // they count only if no run has succeeded.
-func usual(runs []*fsm.Run) *int64 {
+func usual(runs []*schema.Run) *int64 {
 	runs = wholeRuns(runs)
-	list := slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Job.Judge(r.Cause, r.Exit) != fsm.VerdictSucceeded })
+	list := slices.DeleteFunc(slices.Clone(runs), func(r *schema.Run) bool { return r.Job.Judge(r.Cause, r.Exit) != schema.VerdictSucceeded })
 	if len(list) == 0 {
 		list = slices.Clone(runs)
 	}
 	if len(list) == 0 {
 		return nil
 	}
-	slices.SortFunc(list, func(a, b *fsm.Run) int { return cmp.Compare(a.Took, b.Took) })
+	slices.SortFunc(list, func(a, b *schema.Run) int { return cmp.Compare(a.Took, b.Took) })
 	return new(int64(list[(len(list)-1)/2].Took+list[len(list)/2].Took) / 2)
 }
 
 // wholeRuns leaves out the runs that may have done only a part of their job. Once a job with checkpoints
 // has been interrupted, that holds for all runs of such jobs, because the table does not say which of them continued it.
-func wholeRuns(runs []*fsm.Run) []*fsm.Run {
-	isInterrupted := func(r *fsm.Run) bool { return r.Job.Resumes && r.Job.MayContinue(r.Cause, r.Exit) }
+func wholeRuns(runs []*schema.Run) []*schema.Run {
+	isInterrupted := func(r *schema.Run) bool { return r.Job.Resumes && r.Job.MayContinue(r.Cause, r.Exit) }
 	if !slices.ContainsFunc(runs, isInterrupted) {
 		return runs
 	}
-	return slices.DeleteFunc(slices.Clone(runs), func(r *fsm.Run) bool { return r.Job.Resumes })
+	return slices.DeleteFunc(slices.Clone(runs), func(r *schema.Run) bool { return r.Job.Resumes })
 }
 
 // HideArguments leaves only the name of the program in each holder's command. Arguments may contain

@@ -8,7 +8,7 @@ type Process struct {
 	Start uint64 // on Linux in clock ticks since the boot, as the host's own time namespace counts them
 }
 
-// Fields is a process as the wire and the log have it. An fsm.Process can be assigned to it, and from it.
+// Fields is a process as the wire and the log have it. An schema.Process can be assigned to it, and from it.
 type Fields = struct {
 	Host  string
 	PID   int32

@@ -12,7 +12,7 @@ import (
 
 var kindMethod = regexp.MustCompile(`(?m)^func \((?:\w+ )?(\w+)\) kind\(\) byte`)
 
-// Commands returns the sorted names of the types that implement fsm.Command. It reads them from the
+// Commands returns the sorted names of the types that implement schema.Command. It reads them from the
 // source files that match the pattern, so a new command is listed at once.
 func Commands(t testing.TB, pattern string) (names []string) {
 	t.Helper()

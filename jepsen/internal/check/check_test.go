@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
 )
 
@@ -143,7 +143,7 @@ func TestHoldMayEndInAGapOfAllStreams(t *testing.T) {
 // Even in a workload whose holds may end without a release, an end needs a cause that the history
 // shows.
 func TestUnexplainedReleaseFails(t *testing.T) {
-	for c := fsm.CauseNone; c <= fsm.CauseDrained+1; c++ { // the last one stands for a future cause
+	for c := schema.CauseNone; c <= schema.CauseDrained+1; c++ { // the last one stands for a future cause
 		cause := c.String()
 		s := newScript()
 		s.end.Loses = true

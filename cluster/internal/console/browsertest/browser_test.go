@@ -20,7 +20,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
@@ -260,10 +260,10 @@ func markupStaysText(b *tab) {
 		f.Orders = []api.OrderInfo{{ID: 1, Action: markup, By: markup, Nodes: []api.OrderNode{{Node: markup, Text: markup}}}}
 		f.Commands = map[int32]string{1: markup}
 	})
-	b.Apply(fsm.SetSlots{Lock: markup, Count: 1})
+	b.Apply(schema.SetSlots{Lock: markup, Count: 1})
 	b.Take(markup, markup, 1, markup)
 	b.Take(markup+"2", markup, 2, markup)
-	b.Apply(fsm.Pause{Scope: fsm.ScopeLock, Name: markup, By: markup, Reason: markup})
+	b.Apply(schema.Pause{Scope: schema.ScopeLock, Name: markup, By: markup, Reason: markup})
 	b.await("lock " + markup[:18]) // by a live update
 	check()
 	for _, path := range []string{strings.TrimPrefix(eval[string](b, `document.querySelector("#waits a").href`), b.url), "/console/search?q=%22'%3E%3C/title", "/console/graph", "/console/pools"} {
@@ -300,7 +300,7 @@ func tenThousandLocksStaySmooth(b *tab) {
 	churn.Go(func() {
 		for i := 0; ctx.Err() == nil; i = (i + 10) % 10_000 {
 			name := fmt.Sprint("lock", i)
-			b.Apply(fsm.Break{Locks: []string{name}, By: "churn"})
+			b.Apply(schema.Break{Locks: []string{name}, By: "churn"})
 			b.Take(fmt.Sprint("next", time.Now().UnixNano()), "farm3", 1, name)
 			time.Sleep(5 * time.Millisecond)
 		}
@@ -340,7 +340,7 @@ func visitorOfAPrivatePortSignsIn(b *tab) {
 
 func administratorActs(b *tab) {
 	b.Take("alice", "farm1", 1, "caf\xe9")
-	b.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "farm9", By: "ops"})
+	b.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "farm9", By: "ops"})
 	b.With(func(f *consoletest.Facts) { f.Orders = []api.OrderInfo{{ID: 7, Action: "fsfreeze"}} })
 	b.open("/")
 	b.signIn("wrong")
@@ -391,7 +391,7 @@ func worksWithoutScript(b *tab) {
 
 func fitsAPhone(b *tab) {
 	long := strings.Repeat("w", 200)
-	b.Apply(fsm.SetSlots{Lock: long, Count: 2})
+	b.Apply(schema.SetSlots{Lock: long, Count: 2})
 	b.Take(long, long, 1, long)
 	b.Take("bob", "farm2", 2, long)
 	b.do(chromedp.EmulateViewport(360, 640))

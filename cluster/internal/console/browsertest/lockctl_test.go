@@ -13,7 +13,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -72,7 +72,7 @@ func (c lockctl) console() string {
 }
 
 func (b *tab) takeSlots(owner string, n uint32) {
-	b.Apply(fsm.Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Extras: fsm.Extras{Terms: &fsm.Terms{Take: n}}})
+	b.Apply(schema.Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Extras: schema.Extras{Terms: &schema.Terms{Take: n}}})
 }
 
 func (b *tab) texts(selector string) []string {
@@ -81,7 +81,7 @@ func (b *tab) texts(selector string) []string {
 }
 
 func fullPoolAgreesWithLockctl(b *tab) {
-	b.Apply(fsm.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
+	b.Apply(schema.SetSlots{Lock: "gpu", Count: 4, PerUser: 2})
 	b.takeSlots("h_1_ann", 2)
 	b.takeSlots("h_2_bob", 2)
 	b.takeSlots("h_3_ann", 1)
@@ -124,7 +124,7 @@ func loneWaiterHearsOfNoRoom(b *tab) {
 			}
 		}
 	}
-	b.Apply(fsm.SetSlots{Lock: "gpu", Count: 3, PerUser: 2})
+	b.Apply(schema.SetSlots{Lock: "gpu", Count: 3, PerUser: 2})
 	b.takeSlots("h_1_ann", 2)
 	b.takeSlots("h_2_bob", 2)
 	check(false)

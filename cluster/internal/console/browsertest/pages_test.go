@@ -9,23 +9,23 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
 // jobOf returns the request of a job of ann, who also owns the tokens. Its name may be empty.
-func jobOf(lock, name string) fsm.Acquire {
-	return fsm.Acquire{
-		Owner: "farm1_1_ann", Locks: []string{lock}, Block: true, Process: fsm.Process{Host: "farm1", PID: 1},
-		Extras: fsm.Extras{Record: true, Command: "work"}, Call: fsm.Call{Name: name, Digest: 1},
+func jobOf(lock, name string) schema.Acquire {
+	return schema.Acquire{
+		Owner: "farm1_1_ann", Locks: []string{lock}, Block: true, Process: schema.Process{Host: "farm1", PID: 1},
+		Extras: schema.Extras{Record: true, Command: "work"}, Call: schema.Call{Name: name, Digest: 1},
 	}
 }
 
-func (b *tab) runJob(a fsm.Acquire, output string, status uint8) {
+func (b *tab) runJob(a schema.Acquire, output string, status uint8) {
 	fence := b.Apply(a).Fence
-	b.Apply(fsm.Output{Owner: a.Owner, Locks: a.Locks, Fence: fence, Path: "/log", Ended: true, Size: uint64(len(output)), Tail: output})
+	b.Apply(schema.Output{Owner: a.Owner, Locks: a.Locks, Fence: fence, Path: "/log", Ended: true, Size: uint64(len(output)), Tail: output})
 	b.Advance(time.Second)
-	b.Apply(fsm.Release{Fence: fence, Exit: fsm.Exited(status)})
+	b.Apply(schema.Release{Fence: fence, Exit: schema.Exited(status)})
 }
 
 // submit types a text into the form of an input, and waits until the next page shows another text.
@@ -109,11 +109,11 @@ func focusStaysWithItsHold(b *tab) {
 	b.Take("alice", "farm1", 1, "a")
 	b.await("alice")
 	check("after a new row above it", "Break the hold of bob on b")
-	b.Apply(fsm.Break{Locks: []string{"a"}, By: "root"})
+	b.Apply(schema.Break{Locks: []string{"a"}, By: "root"})
 	b.awaitGone("alice")
 	check("after the end of that row", "Break the hold of bob on b")
 	b.Take("cyd", "farm1", 3, "b")
-	b.Apply(fsm.Break{Locks: []string{"b"}, By: "root"})
+	b.Apply(schema.Break{Locks: []string{"b"}, By: "root"})
 	b.awaitGone("bob")
 	check("after the lock has passed to the next holder", "")
 }
@@ -138,10 +138,10 @@ func longNamesKeepTheLayout(b *tab) {
 	long := func(first, last string) string { return first + strings.Repeat("wide", 45) + last }
 	pool, host := long("pool/", "/end"), long("host-", ".example")
 	b.Backdate(time.Hour)
-	b.Apply(fsm.SetSlots{Lock: pool, Count: 1})
-	job := func(n int) fsm.Acquire {
+	b.Apply(schema.SetSlots{Lock: pool, Count: 1})
+	job := func(n int) schema.Acquire {
 		a := jobOf(pool, long("job-", fmt.Sprint("-part", n)))
-		a.Owner, a.Process.Host, a.Terms = long(fmt.Sprint("h_", n, "_user"), "x"), host, &fsm.Terms{Take: 1}
+		a.Owner, a.Process.Host, a.Terms = long(fmt.Sprint("h_", n, "_user"), "x"), host, &schema.Terms{Take: 1}
 		return a
 	}
 	b.runJob(job(1), "", 3)

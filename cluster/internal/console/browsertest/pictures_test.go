@@ -28,7 +28,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
 
@@ -71,8 +71,8 @@ func takePictures(t *testing.T, browser context.Context) {
 
 func inventLab(n *consoletest.Node) {
 	n.With(func(f *consoletest.Facts) { f.Status.Problems = nil })
-	n.Apply(fsm.SetSlots{Lock: "matlab", Count: 4})
-	n.Apply(fsm.SetSlots{Lock: "gpu", Count: 8, Fair: true, MaxHold: 12 * 3_600_000, By: "ann@lock1"})
+	n.Apply(schema.SetSlots{Lock: "matlab", Count: 4})
+	n.Apply(schema.SetSlots{Lock: "gpu", Count: 8, Fair: true, MaxHold: 12 * 3_600_000, By: "ann@lock1"})
 	n.Reserve("dan", "gpu", 1, "demo", 3*time.Hour)
 	n.Reserve("carol", "board3", 0, "flashing", 30*time.Hour)
 	// Bob's later jobs are deferred, and the job of ci passes them.
@@ -81,10 +81,10 @@ func inventLab(n *consoletest.Node) {
 		slots uint32
 	}{{"alice", 1}, {"bob", 4}, {"bob", 2}, {"bob", 2}, {"bob", 2}, {"ci", 2}} {
 		host := fmt.Sprint("farm", i+1)
-		n.Apply(fsm.Acquire{
+		n.Apply(schema.Acquire{
 			Owner: fmt.Sprint(host, "_", 5100+i, "_", job.user), Locks: []string{"gpu"}, Block: true, Limit: 5_400_000,
-			Process: fsm.Process{Host: host, PID: int32(5100 + i)},
-			Extras:  fsm.Extras{Command: "train", Terms: &fsm.Terms{Take: job.slots}},
+			Process: schema.Process{Host: host, PID: int32(5100 + i)},
+			Extras:  schema.Extras{Command: "train", Terms: &schema.Terms{Take: job.slots}},
 		})
 		n.Advance(13 * time.Second)
 	}
@@ -92,22 +92,22 @@ func inventLab(n *consoletest.Node) {
 
 // inventDay runs jobs on a pool for 24 hours.
 func inventDay(n *consoletest.Node) {
-	n.Apply(fsm.SetSlots{Lock: "gpu", Count: 8, By: "ann@lock1"})
+	n.Apply(schema.SetSlots{Lock: "gpu", Count: 8, By: "ann@lock1"})
 	random := rand.New(rand.NewPCG(1, 6))
 	users := []string{"alice", "bob", "carol", "ci"}
 	for minute := range 24 * 60 {
 		if busy := 1.1 - math.Cos(float64(minute)/200); random.Float64() < busy/15 && minute < 23*60 {
 			host := fmt.Sprint("farm", 1+random.IntN(6))
-			n.Apply(fsm.Acquire{
-				Owner: fmt.Sprint(host, "_", 1000+minute, "_", users[random.IntN(4)]), Locks: []string{"gpu"}, Block: true, Process: fsm.Process{Host: host, PID: int32(1000 + minute)},
-				Extras: fsm.Extras{Record: true, Command: "python3 train.py", Terms: &fsm.Terms{Take: 1 + random.Uint32N(5)/2}},
+			n.Apply(schema.Acquire{
+				Owner: fmt.Sprint(host, "_", 1000+minute, "_", users[random.IntN(4)]), Locks: []string{"gpu"}, Block: true, Process: schema.Process{Host: host, PID: int32(1000 + minute)},
+				Extras: schema.Extras{Record: true, Command: "python3 train.py", Terms: &schema.Terms{Take: 1 + random.Uint32N(5)/2}},
 			})
 		}
 		n.Advance(time.Minute)
 		table, _ := n.Table(context.Background(), true)
 		for _, h := range table.Holds {
 			if random.IntN(30) == 0 {
-				n.Apply(fsm.Release{Fence: h.Fence, Exit: fsm.Exited(uint8(random.IntN(12) / 11))})
+				n.Apply(schema.Release{Fence: h.Fence, Exit: schema.Exited(uint8(random.IntN(12) / 11))})
 			}
 		}
 	}
@@ -115,10 +115,10 @@ func inventDay(n *consoletest.Node) {
 
 // inventJobs runs jobs for an hour. One fails, and one moves to another host.
 func inventJobs(n *consoletest.Node) {
-	request := func(host, user, lock string) fsm.Acquire {
-		return fsm.Acquire{
-			Owner: host + "_3012_" + user, Locks: []string{lock}, Block: true, Process: fsm.Process{Host: host, PID: 3012},
-			Extras: fsm.Extras{Record: true, Command: lock},
+	request := func(host, user, lock string) schema.Acquire {
+		return schema.Acquire{
+			Owner: host + "_3012_" + user, Locks: []string{lock}, Block: true, Process: schema.Process{Host: host, PID: 3012},
+			Extras: schema.Extras{Record: true, Command: lock},
 		}
 	}
 	render := request("farm5", "dan", "render")
@@ -129,8 +129,8 @@ func inventJobs(n *consoletest.Node) {
 		host := fmt.Sprint("farm", 1+i%3)
 		backup, report := n.Apply(request(host, "ci", "backup")).Fence, n.Apply(request(host, "bob", "report")).Fence
 		n.Advance(5 * time.Minute)
-		n.Apply(fsm.Release{Fence: backup, Exit: fsm.Exited(0)})
-		n.Apply(fsm.Release{Fence: report, Exit: fsm.Exited(uint8(i / 11 * 3))})
+		n.Apply(schema.Release{Fence: backup, Exit: schema.Exited(0)})
+		n.Apply(schema.Release{Fence: report, Exit: schema.Exited(uint8(i / 11 * 3))})
 	}
 }
 
@@ -139,7 +139,7 @@ func inventFarm(n *consoletest.Node) {
 	n.Advance(time.Minute)
 	n.Take("farm7_4711_alice", "farm7", 4711, "nightly-build")
 	n.Advance(9 * time.Minute)
-	n.Apply(fsm.Break{Locks: []string{"nightly-build"}, By: "ann@lock1"})
+	n.Apply(schema.Break{Locks: []string{"nightly-build"}, By: "ann@lock1"})
 	n.Advance(4 * time.Minute)
 	n.Take("farm3_812_bob", "farm3", 812, "nightly-build")
 	n.Take("db1_2301_carol", "db1", 2301, "db/orders")
@@ -147,7 +147,7 @@ func inventFarm(n *consoletest.Node) {
 	n.Advance(31 * time.Minute)
 	n.Take("farm4_90_ci", "farm4", 90, "nightly-build")
 	n.Take("db1_2301_carol", "db1", 2301, "db/stock")
-	n.Apply(fsm.Pause{Scope: fsm.ScopeHost, Name: "farm9", By: "ann@lock1", Reason: "new disk"})
+	n.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "farm9", By: "ann@lock1", Reason: "new disk"})
 	n.Advance(47 * time.Second)
 	n.Take("db2_1188_dan", "db2", 1188, "db/orders")
 	n.Advance(140 * time.Second)

@@ -21,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
 	"github.com/lockerd/lockerd/internal/rules/share"
@@ -35,7 +36,7 @@ type Facts struct {
 	Orders   []api.OrderInfo
 	Commands map[int32]string // by pid
 	Failure  error            // of Report
-	Asked    []fsm.Process    // all processes for which Commands was called
+	Asked    []schema.Process // all processes for which Commands was called
 }
 
 // Node is a fake node: it has a lock table and events, but no Raft. Only Advance moves its time.
@@ -52,8 +53,8 @@ type Node struct {
 	mu    sync.Mutex
 	facts Facts
 	m     *fsm.Machine
-	now   fsm.Millis
-	ask   fsm.Ask
+	now   schema.Millis
+	ask   schema.Ask
 	past  *history.Store
 	born  time.Time // the wall clock at the table's time 0
 }
@@ -73,8 +74,8 @@ func NewWith(t testing.TB, config access.Config) *Node {
 		Leader: "lock1", LeaderID: "1", LeaderAddr: "192.0.2.1:1753",
 		Servers: []api.ServerStatus{{Name: "lock1", ID: "1", Voter: true, Leader: true, Reachable: true}},
 	}
-	n.ask.Node = n.m.Apply(fsm.Entry{Proposals: []fsm.Proposal{{Command: fsm.NodeJoin{Name: "lock1", Nonce: [16]byte{1}}}}}).Results[0].Node
-	n.Apply(fsm.UseFormat{Format: fsm.LatestFormat})
+	n.ask.Node = n.m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: schema.NodeJoin{Name: "lock1", Nonce: [16]byte{1}}}}}).Results[0].Node
+	n.Apply(schema.UseFormat{Format: schema.LatestFormat})
 	cluster := access.Cluster{Submit: n.Submit, Token: func(context.Context, access.TokenQuery) (bool, error) { return false, n.leader() }}
 	config.KeyFile = keystest.File(t, keys.Server, n.key)
 	var err error
@@ -109,16 +110,16 @@ func (n *Node) With(f func(*Facts)) {
 }
 
 // Apply applies a command, and publishes its events.
-func (n *Node) Apply(c fsm.Command) fsm.Result {
+func (n *Node) Apply(c schema.Command) schema.Result {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.ask.Seq++
-	e := fsm.Entry{Now: n.now, Proposals: []fsm.Proposal{{Ask: n.ask, Floor: n.ask.Seq, Command: c}}}
-	e.Unix = fsm.Millis(n.born.UnixMilli()) + n.now
+	e := schema.Entry{Now: n.now, Proposals: []schema.Proposal{{Ask: n.ask, Floor: n.ask.Seq, Command: c}}}
+	e.Unix = schema.Millis(n.born.UnixMilli()) + n.now
 	out := n.m.Apply(e)
 	n.past.Apply(n.m, n.ask.Seq, time.Time{}, e, out)
 	n.Events.Publish(out.Events)
-	if out.Results[0].Code == fsm.Refused {
+	if out.Results[0].Code == schema.Refused {
 		n.t.Errorf("the table refuses %+v: %s", c, out.Results[0].Reason)
 	}
 	return out.Results[0]
@@ -133,21 +134,21 @@ func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 
 // Take takes all of the locks, or queues a request for them.
 func (n *Node) Take(owner, host string, pid int32, locks ...string) {
-	n.Apply(fsm.Acquire{Owner: owner, Locks: locks, Choice: fsm.All, Block: true, Process: fsm.Process{Host: host, PID: pid}})
+	n.Apply(schema.Acquire{Owner: owner, Locks: locks, Choice: schema.All, Block: true, Process: schema.Process{Host: host, PID: pid}})
 }
 
 // Reserve reserves slots of a pool, or with 0 a whole lock. It returns the pass for guests.
-func (n *Node) Reserve(owner, lock string, slots uint32, reason string, d time.Duration) (pass fsm.Pass) {
+func (n *Node) Reserve(owner, lock string, slots uint32, reason string, d time.Duration) (pass schema.Pass) {
 	pass.Seal[0] = 1
-	terms := &fsm.Terms{Take: slots, Reason: reason, Pass: pass}
-	pass.Fence = n.Apply(fsm.Acquire{Owner: owner, Locks: []string{lock}, Limit: fsm.Millis(d.Milliseconds()), Extras: fsm.Extras{Terms: terms}}).Fence
+	terms := &schema.Terms{Take: slots, Reason: reason, Pass: pass}
+	pass.Fence = n.Apply(schema.Acquire{Owner: owner, Locks: []string{lock}, Limit: schema.Millis(d.Milliseconds()), Extras: schema.Extras{Terms: terms}}).Fence
 	return pass
 }
 
 // Advance moves the table's time.
 func (n *Node) Advance(d time.Duration) {
-	n.With(func(*Facts) { n.now += fsm.Millis(d.Milliseconds()) })
-	n.Apply(fsm.Tick{})
+	n.With(func(*Facts) { n.now += schema.Millis(d.Milliseconds()) })
+	n.Apply(schema.Tick{})
 }
 
 // Backdate sets the wall clock of later entries back, so that Advance can fill the past.
@@ -184,11 +185,13 @@ func (n *Node) leader() (err error) {
 	return err
 }
 
-func (n *Node) Name() string                                    { return "lock1" }
-func (n *Node) Done() <-chan struct{}                           { return n.Stopped }
-func (n *Node) Subscribe(buffer int) (<-chan fsm.Event, func()) { return n.Events.Subscribe(buffer) }
+func (n *Node) Name() string                                       { return "lock1" }
+func (n *Node) Done() <-chan struct{}                              { return n.Stopped }
+func (n *Node) Subscribe(buffer int) (<-chan schema.Event, func()) { return n.Events.Subscribe(buffer) }
 
-func (n *Node) Submit(_ context.Context, c fsm.Command) (fsm.Result, error) { return n.Apply(c), nil }
+func (n *Node) Submit(_ context.Context, c schema.Command) (schema.Result, error) {
+	return n.Apply(c), nil
+}
 
 func (n *Node) Report(context.Context, bool) (s api.Status, err error) {
 	n.With(func(f *Facts) {
@@ -216,9 +219,9 @@ func (n *Node) Thaw(_ context.Context, req api.ThawRequest, _ string) ([]api.Ord
 	return nil, nil
 }
 
-func (n *Node) Table(_ context.Context, stale bool) (fsm.Table, error) {
+func (n *Node) Table(_ context.Context, stale bool) (schema.Table, error) {
 	if err := n.leader(); err != nil && !stale {
-		return fsm.Table{}, err
+		return schema.Table{}, err
 	}
 	n.mu.Lock()
 	s := n.m.Snapshot()
@@ -226,7 +229,7 @@ func (n *Node) Table(_ context.Context, stale bool) (fsm.Table, error) {
 	return s.Table(s.Now()), nil
 }
 
-func (n *Node) Commands(_ context.Context, list []fsm.Process) (lines []string) {
+func (n *Node) Commands(_ context.Context, list []schema.Process) (lines []string) {
 	n.With(func(f *Facts) {
 		f.Asked = append(f.Asked, list...)
 		for _, p := range list {
@@ -238,10 +241,10 @@ func (n *Node) Commands(_ context.Context, list []fsm.Process) (lines []string) 
 
 func (n *Node) ConfirmedReport(ctx context.Context) (api.Status, error) { return n.Report(ctx, false) }
 
-func (n *Node) Note(fsm.Note)        {}
+func (n *Node) Note(schema.Note)     {}
 func (n *Node) IsLimitedAgent() bool { return false }
 func (n *Node) Listings() *pace.Gate { return nil }
 
 func (n *Node) EventStreams() *ledger.Ledger {
-	return ledger.New(share.Streams, share.Bound(share.Streams, fsm.MaxMemory))
+	return ledger.New(share.Streams, share.Bound(share.Streams, schema.MaxMemory))
 }

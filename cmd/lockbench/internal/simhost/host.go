@@ -19,7 +19,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
@@ -84,20 +84,20 @@ type host struct {
 	restarted chan struct{} // closed when this agent has stopped
 }
 
-func (h *host) acquire(ctx context.Context, a fsm.Acquire, notify func(fsm.Event)) (_ fsm.Result, restarted <-chan struct{}, _ error) {
+func (h *host) acquire(ctx context.Context, a schema.Acquire, notify func(schema.Event)) (_ schema.Result, restarted <-chan struct{}, _ error) {
 	h.up.RLock()
 	defer h.up.RUnlock()
 	_, res, err := h.agent.Acquire(ctx, a, notify)
 	return res, h.restarted, err
 }
 
-func (h *host) submit(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+func (h *host) submit(ctx context.Context, c schema.Command) (schema.Result, error) {
 	h.up.RLock()
 	defer h.up.RUnlock()
 	return h.agent.Submit(ctx, c)
 }
 
-func (h *host) renew(ctx context.Context, c fsm.Renew, routine bool) (fsm.Result, error) {
+func (h *host) renew(ctx context.Context, c schema.Renew, routine bool) (schema.Result, error) {
 	h.up.RLock()
 	defer h.up.RUnlock()
 	if routine {
@@ -162,7 +162,7 @@ func (f *Farm) startAgent(ctx context.Context, h *host) error {
 		return err
 	}
 	h.agent, h.restarted = agent, make(chan struct{})
-	_, err = h.agent.Submit(ctx, fsm.Tick{})
+	_, err = h.agent.Submit(ctx, schema.Tick{})
 	return err
 }
 

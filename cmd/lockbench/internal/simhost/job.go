@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
@@ -36,13 +36,13 @@ var errOverloaded = fmt.Errorf("a job got no answer for %v; if this machine is o
 type job struct {
 	*Farm
 	host    *host
-	request fsm.Acquire
+	request schema.Acquire
 	length  time.Duration
 	pins    bool
 	ended   func()
 	done    atomic.Bool // the job ends early, after its next renewal
 
-	fence     fsm.Fence
+	fence     schema.Fence
 	end       time.Time
 	confirmed time.Time // when it sent its latest confirmed request
 	counted   time.Time // its entry in Farm.census; zero if it has none
@@ -91,12 +91,12 @@ func (f *Farm) Fire(n int, length time.Duration) error {
 
 func (f *Farm) newJob(place int, length time.Duration) *job {
 	n, h := f.jobs.Add(1), f.hosts[place%len(f.hosts)]
-	p := fsm.Process{Host: h.name, Boot: h.boot, PID: int32(firstPID + n), Start: uint64(time.Since(h.booted).Milliseconds() / 10)}
-	j := &job{Farm: f, host: h, length: length, request: fsm.Acquire{
+	p := schema.Process{Host: h.name, Boot: h.boot, PID: int32(firstPID + n), Start: uint64(time.Since(h.booted).Milliseconds() / 10)}
+	j := &job{Farm: f, host: h, length: length, request: schema.Acquire{
 		Owner: fmt.Sprintf("%s_%d_batch", p.Host, p.PID), Locks: []string{fmt.Sprintf("farm/job-%07d", n)},
 		Turn: 1, Block: true, Autounlock: true, Process: p,
-		Extras: fsm.Extras{
-			Record: true, Notice: fsm.Millis(holder.Notice(grace).Milliseconds()), Failover: fsm.Millis(f.Failover.Milliseconds()),
+		Extras: schema.Extras{
+			Record: true, Notice: schema.Millis(holder.Notice(grace).Milliseconds()), Failover: schema.Millis(f.Failover.Milliseconds()),
 			Command: fmt.Sprintf("python3 simulate-the-model-%d.py", n),
 		},
 	}}
@@ -132,7 +132,7 @@ func (f *Farm) take(step func(context.Context)) {
 	step(f.ctx)
 }
 
-func expect(want fsm.Code, res fsm.Result, err error) error {
+func expect(want schema.Code, res schema.Result, err error) error {
 	if err == nil && res.Code != want {
 		err = fmt.Errorf("the answer is %v instead of %v %s", res.Code, want, res.Reason)
 	}
@@ -142,8 +142,8 @@ func expect(want fsm.Code, res fsm.Result, err error) error {
 func (j *job) lock(ctx context.Context) error { return j.lockSince(ctx, time.Now()) }
 
 func (j *job) lockSince(ctx context.Context, sent time.Time) error {
-	res, _, err := j.host.acquire(ctx, j.request, func(fsm.Event) {}) // the next request finds a loss
-	if err := expect(fsm.Granted, res, err); err != nil {
+	res, _, err := j.host.acquire(ctx, j.request, func(schema.Event) {}) // the next request finds a loss
+	if err := expect(schema.Granted, res, err); err != nil {
 		return err
 	}
 	j.fence, j.end, j.confirmed = res.Fence, time.Now().Add(j.length), sent
@@ -152,8 +152,8 @@ func (j *job) lockSince(ctx context.Context, sent time.Time) error {
 	return nil
 }
 
-func (j *job) renewal(sent time.Time) fsm.Renew {
-	c := fsm.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: fsm.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds()), Pinned: j.pins}}
+func (j *job) renewal(sent time.Time) schema.Renew {
+	c := schema.Renew{Owner: j.request.Owner, Fence: j.fence, Pin: schema.Pin{Turn: uint64(sent.Sub(j.host.booted).Microseconds()), Pinned: j.pins}}
 	if j.pins {
 		c.PinKind, c.PinnedBy = fact.PinWrites, fact.WritesPinText+"/nfs/projects/results"
 	}
@@ -164,7 +164,7 @@ func (j *job) renew(ctx context.Context) error { return j.renewSince(ctx, time.N
 
 func (j *job) renewSince(ctx context.Context, sent time.Time) error {
 	res, err := j.host.renew(ctx, j.renewal(sent), j.routine)
-	err = expect(fsm.Done, res, err)
+	err = expect(schema.Done, res, err)
 	if err == nil {
 		j.renewed(sent)
 	}
@@ -202,8 +202,8 @@ func (j *job) unlock(ctx context.Context) error {
 
 func (j *job) release(ctx context.Context, status int) error {
 	q := &j.request
-	res, err := j.host.submit(ctx, fsm.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: fsm.Exited(uint8(status))})
-	return expect(fsm.Done, res, err)
+	res, err := j.host.submit(ctx, schema.Release{Owner: q.Owner, ID: q.ID, Locks: q.Locks, Fence: j.fence, Exit: schema.Exited(uint8(status))})
+	return expect(schema.Done, res, err)
 }
 
 func (j *job) die(context.Context) error {

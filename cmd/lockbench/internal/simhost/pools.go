@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 )
 
@@ -14,7 +14,7 @@ const (
 	// A team is ten jobs: seven for a licence, of which three ask from inside a lock of their own, two for any
 	// board, and one for two pools at once.
 	teamSize = 10
-	maxTeams = fsm.MaxLocks / 2
+	maxTeams = schema.MaxLocks / 2
 
 	arrivalPause = time.Millisecond
 	urgentEvery  = 5 // one in so many requests for a pool has a priority
@@ -54,11 +54,11 @@ func (p *Pools) start(ctx context.Context, kind int) error {
 	q := &j.request
 	switch {
 	case kind < 7:
-		q.Locks, q.Mode, q.Slots = []string{"farm/licence"}, fsm.Slots, 7*p.teams
+		q.Locks, q.Mode, q.Slots = []string{"farm/licence"}, schema.Slots, 7*p.teams
 	case kind < 9:
 		q.Locks = p.boards
 	default:
-		q.Locks, q.Choice, q.Mode, q.Slots = []string{"farm/cpu", "farm/memory"}, fsm.All, fsm.Slots, p.teams
+		q.Locks, q.Choice, q.Mode, q.Slots = []string{"farm/cpu", "farm/memory"}, schema.All, schema.Slots, p.teams
 	}
 	if rand.N(urgentEvery) == 0 {
 		q.Priority = 10
@@ -71,7 +71,7 @@ func (p *Pools) start(ctx context.Context, kind int) error {
 		if err != nil {
 			return err
 		}
-		q.Inside = []fsm.Outer{{Fence: outer.fence, ID: outer.request.ID}}
+		q.Inside = []schema.Outer{{Fence: outer.fence, ID: outer.request.ID}}
 	}
 	j.ended = func() {
 		if outer != nil {
@@ -85,25 +85,25 @@ func (p *Pools) start(ctx context.Context, kind int) error {
 // queue asks for locks that may be busy. The job's next step comes with its grant, or with the restart of
 // its agent.
 func (j *job) queue(ctx context.Context) error {
-	events, sent := make(chan fsm.Event, 1), time.Now()
-	res, restarted, err := j.host.acquire(ctx, j.request, func(e fsm.Event) {
+	events, sent := make(chan schema.Event, 1), time.Now()
+	res, restarted, err := j.host.acquire(ctx, j.request, func(e schema.Event) {
 		select {
 		case events <- e:
 		default: // only the first event ends the wait
 		}
 	})
-	if err == nil && res.Code == fsm.Granted {
+	if err == nil && res.Code == schema.Granted {
 		j.obtain(res.Fence, sent, false)
 		return nil
 	}
-	err = expect(fsm.Queued, res, err)
+	err = expect(schema.Queued, res, err)
 	if err == nil {
 		j.waits.Go(func() { j.await(sent, events, restarted) })
 	}
 	return err
 }
 
-func (j *job) await(sent time.Time, events <-chan fsm.Event, restarted <-chan struct{}) {
+func (j *job) await(sent time.Time, events <-chan schema.Event, restarted <-chan struct{}) {
 	j.waiting.Add(1)
 	defer j.waiting.Add(-1)
 	select {
@@ -111,7 +111,7 @@ func (j *job) await(sent time.Time, events <-chan fsm.Event, restarted <-chan st
 		return
 	case <-restarted:
 	case e := <-events:
-		if e.Kind == fsm.EventGranted {
+		if e.Kind == schema.EventGranted {
 			j.obtain(e.Fence, sent, true)
 			return
 		}
@@ -121,7 +121,7 @@ func (j *job) await(sent time.Time, events <-chan fsm.Event, restarted <-chan st
 }
 
 // obtain begins the job. Like a client, it first renews the hold after a long wait.
-func (j *job) obtain(fence fsm.Fence, sent time.Time, queued bool) {
+func (j *job) obtain(fence schema.Fence, sent time.Time, queued bool) {
 	j.fence, j.end, j.confirmed = fence, time.Now().Add(j.length), sent
 	if !j.times().RenewsAtGrant(queued, time.Since(sent)) {
 		j.goOn()

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// rounds has the jobs of a host that wait for a routine renewal. Each round becomes one fsm.RenewHolds, as in
+// rounds has the jobs of a host that wait for a routine renewal. Each round becomes one schema.RenewHolds, as in
 // cluster.Node.Renew. That method needs a goroutine for each job, and after a stall, the one process of
 // all hosts would have hundreds of thousands.
 type rounds struct {
@@ -24,7 +24,7 @@ func (rs *rounds) join(due time.Duration, j *job) (_ *round, isFirst bool) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	r := rs.open[due]
-	if r == nil || len(r.jobs) == fsm.MaxRenewals {
+	if r == nil || len(r.jobs) == schema.MaxRenewals {
 		r = new(round)
 		rs.open[due] = r
 	}
@@ -54,12 +54,12 @@ func (j *job) joinRound(due time.Duration) {
 // renewAll lets each job renew by itself if the table skips it, or if the servers do not know the command.
 func (h *host) renewAll(ctx context.Context, jobs []*job) {
 	sent := time.Now()
-	c := fsm.RenewHolds{Renewals: make([]fsm.Renewal, len(jobs))}
+	c := schema.RenewHolds{Renewals: make([]schema.Renewal, len(jobs))}
 	for i, j := range jobs {
 		c.Renewals[i] = j.renewal(sent).Short()
 	}
 	res, err := h.submit(ctx, c)
-	applied := err == nil && res.Code == fsm.Done
+	applied := err == nil && res.Code == schema.Done
 	for i, j := range jobs {
 		if applied && !slices.Contains(res.Left, uint32(i)) {
 			j.renewed(sent)

@@ -1,4 +1,4 @@
-package fsm
+package schema
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
@@ -25,11 +26,11 @@ const (
 	MaxCommand   = 96 << 10            // bytes of an encoded command
 	MaxEntry     = 64<<10 + MaxCommand // bytes of an encoded entry
 
-	maxAnswers     = 65_536      // remembered answers of an incarnation
-	maxSessions    = 65_536      // open incarnations
-	maxResultNames = 1024        // entries in Result.Locks, and in Result.Broken
-	maxResultBytes = 64 << 10    // bytes of all entries in one of these two lists
-	maxResultName  = MaxName + 1 // bytes of one entry: a Dismiss names a prefix with a star
+	MaxAnswers     = 65_536      // remembered answers of an incarnation
+	MaxSessions    = 65_536      // open incarnations
+	MaxResultNames = 1024        // entries in Result.Locks, and in Result.Broken
+	MaxResultBytes = 64 << 10    // bytes of all entries in one of these two lists
+	MaxResultName  = MaxName + 1 // bytes of one entry: a Dismiss names a prefix with a star
 )
 
 var (
@@ -50,7 +51,7 @@ var (
 //
 // A command is invalid if the decoder would refuse it. So a bound in a list of fields needs no second check.
 func Validate(c Command) error {
-	err := validate(c)
+	err := ValidateLogged(c)
 	if err != nil || !specOf(c).listsFields() {
 		return err
 	}
@@ -61,8 +62,8 @@ func Validate(c Command) error {
 	return nil
 }
 
-// validate is Validate for a command from the log.
-func validate(c Command) error {
+// ValidateLogged is Validate for a command from the log.
+func ValidateLogged(c Command) error {
 	s := specOf(c)
 	if s == nil {
 		return errCommand
@@ -74,14 +75,14 @@ func (c Release) validate() error {
 	if c.Exit > ExitDied {
 		return errors.New("the exit status is above 255")
 	}
-	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
+	return cmp.Or(wire.CheckText("owner", c.Owner, MaxOwner), checkNames(c.Locks))
 }
 
 func (c Break) validate() error {
 	if c.Now && c.Wary {
 		return errors.New("a break cannot be both immediate and wary")
 	}
-	return cmp.Or(checkText("user name", c.By, MaxOwner), checkNames(c.Locks))
+	return cmp.Or(wire.CheckText("user name", c.By, MaxOwner), checkNames(c.Locks))
 }
 
 func (c ProcessGone) validate() error {
@@ -98,8 +99,8 @@ func (c Renew) validate() error {
 	if c.Fence == 0 {
 		return errFence
 	}
-	return cmp.Or(checkText("owner", c.Owner, MaxOwner), checkText("list of processes", c.PinnedBy, MaxKeptBy),
-		checkText("kind of pin", string(c.PinKind), fact.MaxKind))
+	return cmp.Or(wire.CheckText("owner", c.Owner, MaxOwner), wire.CheckText("list of processes", c.PinnedBy, MaxKeptBy),
+		wire.CheckText("kind of pin", string(c.PinKind), fact.MaxKind))
 }
 
 func (c NodeJoin) validate() error {
@@ -109,7 +110,7 @@ func (c NodeJoin) validate() error {
 	case c.Nonce == [16]byte{}:
 		return errNonce
 	}
-	return checkText("node name", c.Name, MaxHost)
+	return wire.CheckText("node name", c.Name, MaxHost)
 }
 
 func (c Vouch) validate() error {
@@ -119,9 +120,12 @@ func (c Vouch) validate() error {
 	return nil
 }
 
-func (c Reclaim) validate() error   { return Unpause(c).validate() }
-func (c Reserve) validate() error   { return c.Pass.validate() }
+func (c Reclaim) validate() error { return Unpause(c).validate() }
+
+func (c Reserve) validate() error { return c.Pass.validate() }
+
 func (c NodesAway) validate() error { return checkNodes(c.Nodes) }
+
 func (c NodesBack) validate() error { return checkNodes(c.Nodes) }
 
 func checkNodes(nodes []Incarnation) error {
@@ -146,13 +150,13 @@ func (a Acquire) Validate() error {
 		return errSlots
 	case !a.Ages() && a.Age != 0:
 		return errors.New("an age is allowed only in a request to run once, or to drop older ones")
-	case a.Wants().Pass.inner() && !a.divides(), a.Guests && a.Wants().Pass == Pass{}:
+	case a.Wants().Pass.Inner() && !a.Divides(), a.Guests && a.Wants().Pass == Pass{}:
 		return errPass
-	case (a.Wants().OwnSeal != Seal{}) != (a.Guests && a.divides()), a.Guests && a.Wants().Pass.inner():
+	case (a.Wants().OwnSeal != Seal{}) != (a.Guests && a.Divides()), a.Guests && a.Wants().Pass.Inner():
 		return errors.New("a part that admits guests needs a ticket and a new secret, and no other request can have both")
 	}
-	return cmp.Or(checkNames(a.Locks), checkText("owner", a.Owner, MaxOwner), checkText("user name", a.User, MaxOwner), checkProcess(a.Process), a.rules().Check(),
-		checkText("command", a.Command, MaxProgram), a.Call.validate(), checkText("reason", a.Wants().Reason, MaxHoldReason))
+	return cmp.Or(checkNames(a.Locks), wire.CheckText("owner", a.Owner, MaxOwner), wire.CheckText("user name", a.User, MaxOwner), checkProcess(a.Process), a.rules().Check(),
+		wire.CheckText("command", a.Command, MaxProgram), a.Call.validate(), wire.CheckText("reason", a.Wants().Reason, MaxHoldReason))
 }
 
 func checkNames(names []string) error {
@@ -160,40 +164,27 @@ func checkNames(names []string) error {
 		return fmt.Errorf("%d locks are named; at most %d are allowed", len(names), MaxLocks)
 	}
 	for i, name := range names {
-		if err := checkName(name); err != nil {
+		if err := CheckName(name); err != nil {
 			return err
 		}
 		if slices.Contains(names[:i], name) {
-			return fmt.Errorf("lock %s is named twice", brief(name))
+			return fmt.Errorf("lock %s is named twice", wire.Brief(name))
 		}
 	}
 	return nil
 }
 
-func checkName(name string) error {
+// CheckName returns an error if a lock cannot have this name.
+func CheckName(name string) error {
 	switch {
 	case name == "":
 		return errors.New("a lock's name is empty")
 	case len(name) > MaxName:
-		return fmt.Errorf("lock name %s is %d bytes long; at most %d are allowed", brief(name), len(name), MaxName)
+		return fmt.Errorf("lock name %s is %d bytes long; at most %d are allowed", wire.Brief(name), len(name), MaxName)
 	}
 	for i := range len(name) {
 		if name[i] <= ' ' || name[i] == 0x7f {
-			return fmt.Errorf("lock name %s has white space or control characters", brief(name))
-		}
-	}
-	return nil
-}
-
-// checkText allows spaces, since user names from other systems may contain them. It refuses
-// control characters, since they would break the lines of the client protocol.
-func checkText(what, s string, bound int) error {
-	if len(s) > bound {
-		return fmt.Errorf("the %s is %d bytes long; at most %d are allowed", what, len(s), bound)
-	}
-	for i := range len(s) {
-		if s[i] < ' ' || s[i] == 0x7f {
-			return fmt.Errorf("the %s %s has control characters", what, brief(s))
+			return fmt.Errorf("lock name %s has white space or control characters", wire.Brief(name))
 		}
 	}
 	return nil
@@ -203,5 +194,5 @@ func checkProcess(p Process) error {
 	if p.PID < 0 {
 		return errPID
 	}
-	return cmp.Or(checkText("host name", p.Host, MaxHost), checkText("boot id", p.Boot, MaxHost))
+	return cmp.Or(wire.CheckText("host name", p.Host, MaxHost), wire.CheckText("boot id", p.Boot, MaxHost))
 }

@@ -1,4 +1,6 @@
-package fsm
+package schema
+
+import "github.com/lockerd/lockerd/fsm/internal/wire"
 
 // Kinds of commands on the wire and in the log. A number is never reused. A command has several kinds if it gained
 // fields before there were tags.
@@ -107,8 +109,8 @@ var commands = [256]spec{
 	kindNodeGone:             describe(1, (*NodeGone).fields, nil),
 	kindNodesAway:            describe(1, (*NodesAway).fields, NodesAway.validate),
 	kindNodesBack:            describe(1, (*NodesBack).fields, NodesBack.validate),
-	kindRemoveServer:         describe(1, (*RemoveServer).fields, RemoveServer.validate),
-	kindSuspend:              describe(1, (*Suspend).fields, Suspend.validate),
+	kindRemoveServer:         describe(1, (*RemoveServer).Fields, RemoveServer.Validate),
+	kindSuspend:              describe(1, (*Suspend).fields, Suspend.Validate),
 	kindResume:               describe(1, (*Resume).fields, Resume.validate),
 	kindUseFormat:            describe(1, (*UseFormat).fields, UseFormat.validate),
 	kindRevokeToken:          describe(1, (*RevokeToken).fields, nil),
@@ -121,7 +123,7 @@ var commands = [256]spec{
 	kindReleaseExit:          describe(FormatRuns, nil, Release.validate),
 	kindAcquireNotice:        describe(FormatNotice, nil, Acquire.Validate),
 	kindBreakNow:             describe(FormatNotice, (*Break).fields, Break.validate),
-	kindBreakWary:            describe(formatWary, (*Break).fields, Break.validate),
+	kindBreakWary:            describe(FormatWary, (*Break).fields, Break.validate),
 	kindProcessGoneUnwatched: describe(FormatNotice, nil, ProcessGone.validate),
 	kindMove:                 describe(FormatNotice, (*Move).fields, Move.validate),
 	kindKeptBy:               describe(FormatNotice, (*KeptBy).fields, KeptBy.validate),
@@ -130,57 +132,57 @@ var commands = [256]spec{
 	kindReprieve:             describe[Reprieve](FormatNotice, nil, nil),
 	kindNoteHosts:            describe(FormatHosts, (*NoteHosts).fields, NoteHosts.validate),
 	kindForget:               describe(FormatHosts, (*Forget).fields, Forget.validate),
-	kindOrderOpen:            describe(1, (*OrderOpen).fields, OrderOpen.validate),
+	kindOrderOpen:            describe(1, (*OrderOpen).fields, OrderOpen.Validate),
 	kindOrderReport:          describe(1, (*OrderReport).fields, OrderReport.validate),
 	kindOrderEnd:             describe(1, (*OrderEnd).fields, OrderEnd.validate),
-	kindSetSlots:             describe(FormatPools, (*SetSlots).fields, SetSlots.validate),
-	kindSetSlotsForTeam:      describe(formatTeams, (*SetSlots).teamFields, SetSlots.validate),
-	kindSetSlotsPerUser:      describe(formatCaps, (*SetSlots).cappedFields, SetSlots.validate),
+	kindSetSlots:             describe(FormatPools, (*SetSlots).Fields, SetSlots.Validate),
+	kindSetSlotsForTeam:      describe(FormatTeams, (*SetSlots).teamFields, SetSlots.Validate),
+	kindSetSlotsPerUser:      describe(FormatCaps, (*SetSlots).cappedFields, SetSlots.Validate),
 	kindReserve:              describe(FormatPools, (*Reserve).fields, Reserve.validate),
 	kindUnreserve:            describe(FormatPools, (*Unreserve).fields, Unreserve.validate),
 	kindFindDeadlocks:        describe[FindDeadlocks](FormatQueues, nil, nil),
 	kindNote:                 describe(FormatPools, (*Note).fields, Note.validate),
-	kindAcquireTagged:        describe(formatTags, nil, Acquire.Validate),
+	kindAcquireTagged:        describe(FormatTags, nil, Acquire.Validate),
 	kindNodeReturned:         describe[NodeReturned](FormatOutages, nil, nil),
 	kindRenewPinnedBy:        describe(FormatOutages, nil, Renew.validate),
-	kindRenewHolds:           describe(formatRenewHolds, (*RenewHolds).fields, RenewHolds.validate),
+	kindRenewHolds:           describe(FormatRenewHolds, (*RenewHolds).fields, RenewHolds.validate),
 	kindForgetWait:           describe(FormatOutages, (*Forget).fields, Forget.validate),
 	kindReclaim:              describe(FormatOutages, (*Reclaim).fields, Reclaim.validate),
-	kindCancel:               describe(formatAmounts, (*Cancel).fields, Cancel.validate),
-	kindExtend:               describe(formatAmounts, (*Extend).fields, Extend.validate),
+	kindCancel:               describe(FormatAmounts, (*Cancel).fields, Cancel.validate),
+	kindExtend:               describe(FormatAmounts, (*Extend).fields, Extend.validate),
 	kindHangUp:               describe(FormatHangups, (*HangUp).fields, HangUp.validate),
 	kindNoteTies:             describe(FormatHangups, (*NoteTies).fields, NoteTies.validate),
 	kindNoteHadTies:          describe(FormatHadTies, (*NoteHadTies).fields, NoteHadTies.validate),
-	kindNoteChild:            describe(formatChild, (*NoteChild).fields, NoteChild.validate),
+	kindNoteChild:            describe(FormatChild, (*NoteChild).fields, NoteChild.validate),
 	kindNoteExit:             describe(FormatDeaths, (*NoteExit).fields, NoteExit.validate),
-	kindUnsure:               describe(formatUnsure, (*Unsure).fields, Unsure.validate),
-	kindSettle:               describe(formatSettle, (*Settle).fields, nil),
-	kindNoteOutside:          describe(formatOutside, (*NoteOutside).fields, NoteOutside.validate),
-	kindNoteWarning:          describe(formatWarning, (*NoteWarning).fields, NoteWarning.validate),
-	kindNoteCheckpoint:       describe(formatCheckpoints, (*NoteCheckpoint).fields, NoteCheckpoint.validate),
+	kindUnsure:               describe(FormatUnsure, (*Unsure).fields, Unsure.validate),
+	kindSettle:               describe(FormatSettle, (*Settle).fields, nil),
+	kindNoteOutside:          describe(FormatOutside, (*NoteOutside).fields, NoteOutside.validate),
+	kindNoteWarning:          describe(FormatWarning, (*NoteWarning).fields, NoteWarning.validate),
+	kindNoteCheckpoint:       describe(FormatCheckpoints, (*NoteCheckpoint).fields, NoteCheckpoint.validate),
 	kindNoteRepeats:          describe(formatRepeats, (*NoteCheckpoint).repeatsFields, NoteCheckpoint.validate),
-	kindVacate:               describe(formatYield, (*Vacate).fields, Vacate.validate),
-	kindVacateKeeping:        describe(formatStay, (*Vacate).keepingFields, Vacate.validate),
-	kindStay:                 describe(formatStay, (*Stay).fields, Stay.validate),
-	kindNoteWarningKind:      describe(formatStay, (*NoteWarning).kindFields, NoteWarning.validate),
-	kindKeptByKind:           describe(formatFacts, (*KeptBy).kindFields, KeptBy.validate),
-	kindRenewSent:            describe(formatSent, nil, Renew.validate),
-	kindRenewPinKind:         describe(formatFacts, nil, Renew.validate),
-	kindNoteWarningWrites:    describe(formatFacts, (*NoteWarning).writesFields, NoteWarning.validate),
+	kindVacate:               describe(FormatYield, (*Vacate).fields, Vacate.validate),
+	kindVacateKeeping:        describe(FormatStay, (*Vacate).keepingFields, Vacate.validate),
+	kindStay:                 describe(FormatStay, (*Stay).fields, Stay.validate),
+	kindNoteWarningKind:      describe(FormatStay, (*NoteWarning).kindFields, NoteWarning.validate),
+	kindKeptByKind:           describe(FormatFacts, (*KeptBy).kindFields, KeptBy.validate),
+	kindRenewSent:            describe(FormatSent, nil, Renew.validate),
+	kindRenewPinKind:         describe(FormatFacts, nil, Renew.validate),
+	kindNoteWarningWrites:    describe(FormatFacts, (*NoteWarning).writesFields, NoteWarning.validate),
 	kindNoteGone:             describe(FormatSynced, (*NoteGone).fields, NoteGone.validate),
 	kindSynced:               describe(FormatSynced, (*Synced).fields, Synced.validate),
-	kindOutput:               describe(formatOutput, (*Output).fields, Output.validate),
+	kindOutput:               describe(FormatOutput, (*Output).fields, Output.validate),
 	kindSetMemory:            describe(FormatShares, (*SetMemory).fields, SetMemory.validate),
 	kindDropSchedules:        describe(FormatShares, (*DropSchedules).fields, DropSchedules.validate),
 	kindGiveUp:               describe(FormatResults, (*GiveUp).fields, GiveUp.validate),
 	kindDismiss:              describe(FormatResults, (*Dismiss).fields, Dismiss.validate),
 	kindReopen:               describe(FormatResults, (*Reopen).fields, Reopen.validate),
 	kindGiveUpCall:           describe(FormatCalls, (*GiveUp).callFields, GiveUp.validateCall),
-	kindGiveUpImplied:        describe(formatSameJob, (*GiveUp).impliedFields, GiveUp.validateCall),
-	kindGiveUpSpare:          describe(formatLedger, (*GiveUp).spareFields, GiveUp.validateCall),
+	kindGiveUpImplied:        describe(FormatSameJob, (*GiveUp).impliedFields, GiveUp.validateCall),
+	kindGiveUpSpare:          describe(FormatLedger, (*GiveUp).spareFields, GiveUp.validateCall),
 	kindDismissJob:           describe(FormatCalls, (*Dismiss).jobFields, Dismiss.validate),
-	kindDismissStated:        describe(formatProven, (*Dismiss).statedFields, Dismiss.validate),
-	kindOutputKey:            describe(formatProven, (*Output).keyFields, Output.validate),
+	kindDismissStated:        describe(FormatProven, (*Dismiss).statedFields, Dismiss.validate),
+	kindOutputKey:            describe(FormatProven, (*Output).keyFields, Output.validate),
 	kindOutputUser:           describe(FormatResults, (*Output).userFields, Output.validate),
 }
 
@@ -190,14 +192,14 @@ type spec interface {
 	format() uint64
 	listsFields() bool
 	encode(Command) []byte
-	decode(kind byte, r reader) (Command, reader)
+	decode(kind byte, r wire.Reader) (Command, wire.Reader)
 	validate(Command) error
 	zero() Command
 }
 
-// kindOf returns the kind of a command. For any other value, such as a pointer to a command, it returns 0, which no
+// KindOf returns the kind of a command. For any other value, such as a pointer to a command, it returns 0, which no
 // reader accepts.
-func kindOf(c Command) byte {
+func KindOf(c Command) byte {
 	if c == nil {
 		return 0
 	}
@@ -214,16 +216,16 @@ func specOf(c Command) spec {
 	if isAcquire { // any of its rows will do, and finding its own takes a pass over its tags
 		return commands[kindAcquire]
 	}
-	return commands[kindOf(c)]
+	return commands[KindOf(c)]
 }
 
 type specFor[T Command] struct {
 	since uint64
-	list  func(*T, *fields)
+	list  func(*T, *wire.Fields)
 	check func(T) error
 }
 
-func describe[T Command](format uint64, list func(*T, *fields), check func(T) error) spec {
+func describe[T Command](format uint64, list func(*T, *wire.Fields), check func(T) error) spec {
 	return &specFor[T]{format, list, check}
 }
 
@@ -240,17 +242,17 @@ func (s *specFor[T]) encode(c Command) []byte {
 	if s.list == nil {
 		return nil
 	}
-	return appendFields(nil, c.(T), s.list)
+	return wire.AppendFields(nil, c.(T), s.list)
 }
 
-func (s *specFor[T]) decode(kind byte, r reader) (Command, reader) {
+func (s *specFor[T]) decode(kind byte, r wire.Reader) (Command, wire.Reader) {
 	if s.list == nil {
 		var c T
 		return c, r
 	}
-	c, f := new(T), fields{reads: true, kind: kind, r: r}
+	c, f := new(T), wire.Fields{Reads: true, Kind: kind, Reader: r}
 	s.list(c, &f)
-	return *c, f.r
+	return *c, f.Reader
 }
 
 func (s *specFor[T]) validate(c Command) error {

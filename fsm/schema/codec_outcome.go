@@ -1,9 +1,11 @@
-package fsm
+package schema
 
 import (
 	"encoding/binary"
 	"fmt"
 	"math"
+
+	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
 // maxOutcome bounds the encoding of one result or event.
@@ -28,44 +30,45 @@ const (
 //
 //	version, uvarint length, fields
 func AppendResult(dst []byte, r Result) []byte {
-	dst = append(dst, version)
+	dst = append(dst, wire.Version)
 	start := len(dst)
-	return prefixLen(appendResult(dst, r), start)
+	return wire.PrefixLen(AppendResultFields(dst, r), start)
 }
 
 // DecodeResult reads one result from the front of b and returns the rest.
 func DecodeResult(b []byte) (Result, []byte, error) {
-	r := &reader{b: b}
-	r.version()
-	body := r.sub(maxOutcome, "result")
-	v := body.result()
-	err := body.end()
+	r := &wire.Reader{Rest: b}
+	r.Version()
+	body := r.Sub(maxOutcome, "result")
+	v := ReadResult(&body)
+	err := body.End()
 	if err != nil {
 		return Result{}, nil, fmt.Errorf("reading a result: %w", err)
 	}
-	return v, r.b, nil
+	return v, r.Rest, nil
 }
 
-func appendResult(b []byte, r Result) []byte {
+// AppendResultFields writes a result without a version, as a snapshot stores it.
+func AppendResultFields(b []byte, r Result) []byte {
 	fields := tagsOf(&r)
-	code := byte(r.Code) | flagIf(fields != nil, resultTags) | flagIf(r.Ending != nil, resultEnding) | flagIf(len(r.Slots) > 0, resultSlots)
+	code := byte(r.Code) | wire.FlagIf(fields != nil, resultTags) | wire.FlagIf(r.Ending != nil, resultEnding) | wire.FlagIf(len(r.Slots) > 0, resultSlots)
 	if r.Order != 0 {
 		code |= resultOfOrder
 	}
 	b = append(b, code)
 	b = binary.AppendUvarint(b, uint64(r.Fence))
-	b = appendStrings(b, r.Locks)
-	b = appendString(b, r.Owner)
+	b = wire.AppendStrings(b, r.Locks)
+	b = wire.AppendString(b, r.Owner)
 	b = binary.AppendUvarint(b, uint64(r.Ticket))
 	b = binary.AppendUvarint(b, uint64(r.Place))
-	b = appendStrings(b, r.Broken)
+	b = wire.AppendStrings(b, r.Broken)
 	b = binary.AppendUvarint(b, uint64(len(r.Checks)))
 	for _, c := range r.Checks {
-		b = appendString(b, c.Lock)
+		b = wire.AppendString(b, c.Lock)
 		b = appendProcess(b, c.Process)
 	}
 	b = binary.AppendUvarint(b, uint64(r.Node))
-	b = appendString(b, r.Reason)
+	b = wire.AppendString(b, r.Reason)
 	if r.Order != 0 {
 		b = binary.AppendUvarint(b, uint64(r.Order))
 	}
@@ -81,41 +84,42 @@ func appendResult(b []byte, r Result) []byte {
 	return b
 }
 
-func (r *reader) result() Result {
-	code := r.byte()
+// ReadResult reads what [AppendResultFields] has written.
+func ReadResult(r *wire.Reader) Result {
+	code := r.Byte()
 	v := Result{Code: Code(code &^ (resultOfOrder | resultEnding | resultSlots | resultTags))}
 	if v.Code > Cancelled {
-		r.fail("unknown result code %d", v.Code)
+		r.Fail("unknown result code %d", v.Code)
 	}
-	v.Fence = Fence(r.uvarint())
-	v.Locks = r.texts("lock name")
-	v.Owner = r.text(MaxOwner, "owner")
-	v.Ticket = Ticket(r.uvarint())
-	v.Place = int(r.upTo(math.MaxInt32, "place"))
-	v.Broken = r.texts("owner")
-	n := r.count(MaxLocks, 5, "checks")
+	v.Fence = Fence(r.Uvarint())
+	v.Locks = readTexts(r, "lock name")
+	v.Owner = r.Text(MaxOwner, "owner")
+	v.Ticket = Ticket(r.Uvarint())
+	v.Place = int(r.UpTo(math.MaxInt32, "place"))
+	v.Broken = readTexts(r, "owner")
+	n := r.Count(MaxLocks, 5, "checks")
 	if n > 0 {
 		v.Checks = make([]Check, n)
 		for i := range v.Checks {
-			v.Checks[i] = Check{Lock: r.text(MaxName, "lock name"), Process: r.process()}
+			v.Checks[i] = Check{Lock: r.Text(MaxName, "lock name"), Process: readProcess(r)}
 		}
 	}
-	v.Node = Incarnation(r.uvarint())
-	v.Reason = r.text(maxDecodedReason, "reason")
+	v.Node = Incarnation(r.Uvarint())
+	v.Reason = r.Text(maxDecodedReason, "reason")
 	if code&resultOfOrder != 0 {
-		v.Order = OrderID(r.uvarint())
+		v.Order = OrderID(r.Uvarint())
 		if v.Order == 0 {
-			r.fail("an order with the id 0")
+			r.Fail("an order with the id 0")
 		}
 	}
 	if code&resultEnding != 0 {
-		v.Ending = r.ending()
+		v.Ending = readEnding(r)
 	}
 	if code&resultSlots != 0 {
-		v.Slots = r.someSlots()
+		v.Slots = readSomeSlots(r)
 	}
 	if code&resultTags != 0 {
-		r.someTags(v.tagged)
+		readSomeTags(r, v.tagged)
 	}
 	return v
 }
@@ -127,84 +131,84 @@ func (r *reader) result() Result {
 // If e.Order is set, it must contain only one node's part (see [Order.For]). Otherwise the
 // encoding may be too long to decode.
 func AppendEvent(dst []byte, e Event) []byte {
-	dst = append(dst, version, byte(e.Kind))
+	dst = append(dst, wire.Version, byte(e.Kind))
 	start := len(dst)
 	dst = appendAsk(dst, e.Ask)
-	dst = appendBool(dst, e.Waited)
-	dst = appendString(dst, e.Owner)
-	dst = appendID(dst, e.ID)
-	dst = appendStrings(dst, e.Locks)
+	dst = wire.AppendBool(dst, e.Waited)
+	dst = wire.AppendString(dst, e.Owner)
+	dst = wire.AppendID(dst, e.ID)
+	dst = wire.AppendStrings(dst, e.Locks)
 	dst = binary.AppendUvarint(dst, uint64(e.Fence))
 	dst = binary.AppendUvarint(dst, uint64(e.Ticket))
 	dst = append(dst, byte(e.Mode))
 	dst = appendProcess(dst, e.Process)
-	dst = appendBool(dst, e.Autounlock)
+	dst = wire.AppendBool(dst, e.Autounlock)
 	dst = append(dst, byte(e.Cause))
-	dst = appendString(dst, e.By)
+	dst = wire.AppendString(dst, e.By)
 	dst = binary.AppendUvarint(dst, uint64(e.At))
 	if e.Cycle != nil {
-		dst = appendCycle(dst, e.Cycle)
+		dst = AppendCycle(dst, e.Cycle)
 	}
 	if e.Order != nil {
-		dst = appendOrder(dst, e.Order)
+		dst = AppendOrder(dst, e.Order)
 	}
 	if e.Kind == EventSuspended {
-		dst = appendString(dst, e.Context)
+		dst = wire.AppendString(dst, e.Context)
 	}
 	if fields := tagsOf(&e); fields != nil {
 		dst = appendTags(appendSlots(dst, e.Slots), fields)
 	} else if len(e.Slots) > 0 {
 		dst = appendSlots(dst, e.Slots)
 	}
-	return prefixLen(dst, start)
+	return wire.PrefixLen(dst, start)
 }
 
 // DecodeEvent reads one event from the front of b and returns the rest.
 func DecodeEvent(b []byte) (Event, []byte, error) {
-	r := &reader{b: b}
-	r.version()
-	e := Event{Kind: EventKind(r.byte())}
+	r := &wire.Reader{Rest: b}
+	r.Version()
+	e := Event{Kind: EventKind(r.Byte())}
 	switch {
 	case e.Kind > EventDeadlock:
-		r.failNewer("event kind %d is not known here", e.Kind)
+		r.FailNewer("event kind %d is not known here", e.Kind)
 	case e.Kind == 0:
-		r.fail("an event of kind 0")
+		r.Fail("an event of kind 0")
 	}
-	body := r.sub(maxOutcome, "event")
-	e.Ask = body.ask()
-	e.Waited = body.bool()
-	e.Owner = body.text(MaxOwner, "owner")
-	e.ID = body.id()
-	e.Locks = body.names()
-	e.Fence = Fence(body.uvarint())
-	e.Ticket = Ticket(body.uvarint())
-	e.Mode = body.mode()
-	e.Process = body.process()
-	e.Autounlock = body.bool()
-	e.Cause = Cause(body.byte())
-	if e.Cause > lastCause {
-		body.fail("unknown cause %d", e.Cause)
+	body := r.Sub(maxOutcome, "event")
+	e.Ask = readAsk(&body)
+	e.Waited = body.Bool()
+	e.Owner = body.Text(MaxOwner, "owner")
+	e.ID = body.ID()
+	e.Locks = readNames(&body)
+	e.Fence = Fence(body.Uvarint())
+	e.Ticket = Ticket(body.Uvarint())
+	e.Mode = readMode(&body)
+	e.Process = readProcess(&body)
+	e.Autounlock = body.Bool()
+	e.Cause = Cause(body.Byte())
+	if e.Cause > LastCause {
+		body.Fail("unknown cause %d", e.Cause)
 	}
-	e.By = body.text(MaxOwner, "user name")
-	e.At = body.millis()
+	e.By = body.Text(MaxOwner, "user name")
+	e.At = ReadMillis(&body)
 	if e.Kind == EventDeadlock {
-		e.Cycle = body.cycle()
+		e.Cycle = ReadCycle(&body)
 	}
 	if e.OfOrder() {
-		e.Order = body.order()
+		e.Order = readOrder(&body)
 	}
 	if e.Kind == EventSuspended {
-		e.Context = body.text(MaxContext, "context")
+		e.Context = body.Text(MaxContext, "context")
 	}
-	if len(body.b) > 0 {
-		e.Slots = body.slots()
-		if e.Slots == nil || len(body.b) > 0 {
-			body.someTags(e.tagged)
+	if len(body.Rest) > 0 {
+		e.Slots = readSlots(&body)
+		if e.Slots == nil || len(body.Rest) > 0 {
+			readSomeTags(&body, e.tagged)
 		}
 	}
-	err := body.end()
+	err := body.End()
 	if err != nil {
 		return Event{}, nil, fmt.Errorf("reading an event: %w", err)
 	}
-	return e, r.b, nil
+	return e, r.Rest, nil
 }

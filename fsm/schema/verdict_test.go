@@ -1,11 +1,11 @@
-package fsm
+package schema
 
 import "testing"
 
 func TestEveryCauseIsClassified(t *testing.T) {
 	for c := range Cause(255) {
-		exists := c <= lastCause || c.String() != "unknown"
-		if exists && c.class() == unclassified {
+		exists := c <= LastCause || c.String() != "unknown"
+		if exists && c.Class() == unclassified {
 			t.Errorf("the cause %d (%v) is missing in Cause.class", c, c)
 		}
 		if !exists && (Job{}).Judge(c, Exited(0)) != VerdictFailed {
@@ -22,7 +22,7 @@ func judgeOfFormat11(j Job, cause Cause, exit Exit) Verdict {
 		return VerdictFailed
 	case exit == ExitNotRun, exit == ExitSaved, cause == CauseResumed:
 		return VerdictUnknown
-	case exit.accepted():
+	case exit.Accepted():
 		return VerdictSucceeded
 	case cause.GivesWay() && (j.Resumes || !j.Reports):
 		return VerdictUnknown

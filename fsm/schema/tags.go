@@ -1,8 +1,9 @@
-package fsm
+package schema
 
 import (
 	"math"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
@@ -116,7 +117,7 @@ func (d *Detail) tagged(t *tags) {
 }
 
 func (h *Hold) taggedTrouble(t *tags) {
-	f, v := h.stated(), h.troubles()
+	f, v := h.StatedFacts(), h.troubles()
 	t.text(130, (*string)(&f.Kept), fact.MaxKind)
 	t.text(131, (*string)(&f.Pin), fact.MaxKind)
 	t.writes(132, &f.Writes)
@@ -156,27 +157,27 @@ func (c *cancellation) tagged(t *tags) {
 	t.number(3, &c.ask.Seq)
 }
 
-// appendCancellation writes which request was cancelled, and by which user. Both may be zero.
-func appendCancellation(b []byte, ask Ask, by string) []byte {
+// AppendCancellation writes which request was cancelled, and by which user. Both may be zero.
+func AppendCancellation(b []byte, ask Ask, by string) []byte {
 	return appendTags(b, tagsOf(&cancellation{ask, by}))
 }
 
-// cancellation reads the result of appendCancellation.
-func (r *reader) cancellation() (ask Ask, by string) {
+// ReadCancellation reads the result of AppendCancellation.
+func ReadCancellation(r *wire.Reader) (ask Ask, by string) {
 	var c cancellation
-	r.tags(c.tagged)
+	readTags(r, c.tagged)
 	return c.ask, c.by
 }
 
 // tags writes or reads optional fields. Each field that is not zero is a tag byte and a value. A zero byte
-// ends the list. Values have no length, because a replica must not skip a field: an unknown tag is [ErrNewer].
+// ends the list. Values have no length, because a replica must not skip a field: an unknown tag is [wire.ErrNewer].
 type tags struct {
 	written []byte
 	format  uint64 // the first format that has all written tags, or 0 if there are none
 	dry     bool   // only the format is wanted, so nothing is written
 	reads   bool
 	limit   uint64 // if it is not 0, hints of later formats are cleared
-	r       reader
+	r       wire.Reader
 }
 
 type hasTags interface {
@@ -186,8 +187,8 @@ type hasTags interface {
 // tagsOf encodes the optional fields of v, without the end of the list.
 func tagsOf[T hasTags](v *T) []byte { return writeTags(v, tags{}).written }
 
-// formatOfTags returns the first format that can store the optional fields of v, or 0 if it has none.
-func formatOfTags[T hasTags](v *T) uint64 { return writeTags(v, tags{dry: true}).format }
+// FormatOfTags returns the first format that can store the optional fields of v, or 0 if it has none.
+func FormatOfTags[T hasTags](v *T) uint64 { return writeTags(v, tags{dry: true}).format }
 
 // dropHints clears the hints that the format lacks.
 func (a *Acquire) dropHints(format uint64) { writeTags(a, tags{dry: true, limit: max(format, 1)}) }
@@ -215,23 +216,23 @@ func writeTags[T hasTags](v *T, t tags) tags {
 
 func appendTags(b, fields []byte) []byte { return append(append(b, fields...), 0) }
 
-// tags reads the result of appendTags.
-func (r *reader) tags(tagged func(*tags)) {
+// readTags reads the result of appendTags.
+func readTags(r *wire.Reader, tagged func(*tags)) {
 	t := tags{reads: true, r: *r}
 	tagged(&t)
 	*r = t.r
-	tag := r.byte()
+	tag := r.Byte()
 	if tag != 0 {
-		r.failNewer("the field with tag %d is not known here", tag)
+		r.FailNewer("the field with tag %d is not known here", tag)
 	}
 }
 
-// someTags reads a list that is left out if it is empty.
-func (r *reader) someTags(tagged func(*tags)) {
-	if len(r.b) > 0 && r.b[0] == 0 {
-		r.fail("an empty list of optional fields")
+// readSomeTags reads a list that is left out if it is empty.
+func readSomeTags(r *wire.Reader, tagged func(*tags)) {
+	if len(r.Rest) > 0 && r.Rest[0] == 0 {
+		r.Fail("an empty list of optional fields")
 	}
-	r.tags(tagged)
+	readTags(r, tagged)
 }
 
 // begin writes or consumes the tag of a field, and says what to do with the value.
@@ -244,12 +245,12 @@ func (t *tags) begin(tag byte, set bool) (write, read bool) {
 		}
 		t.written = append(t.written, tag)
 		return true, false
-	case !t.reads || len(t.r.b) == 0 || t.r.b[0] != tag:
+	case !t.reads || len(t.r.Rest) == 0 || t.r.Rest[0] != tag:
 		return false, false
 	}
-	t.r.byte()
-	if len(t.r.b) > 0 && t.r.b[0] == 0 { // every value begins with a number or a length
-		t.r.fail("the field with tag %d is empty", tag)
+	t.r.Byte()
+	if len(t.r.Rest) > 0 && t.r.Rest[0] == 0 { // every value begins with a number or a length
+		t.r.Fail("the field with tag %d is empty", tag)
 	}
 	return false, true
 }
@@ -257,9 +258,9 @@ func (t *tags) begin(tag byte, set bool) (write, read bool) {
 func (t *tags) flag(tag byte, v *bool) {
 	write, read := t.begin(tag, *v)
 	if write {
-		t.written = appendBool(t.written, true)
+		t.written = wire.AppendBool(t.written, true)
 	} else if read {
-		*v = t.r.bool()
+		*v = t.r.Bool()
 	}
 }
 
@@ -274,29 +275,29 @@ func (t *tags) hint(tag byte, v *bool) {
 func (t *tags) number(tag byte, v *uint64) {
 	write, read := t.begin(tag, *v != 0)
 	if write {
-		t.written = appendUvarints(t.written, *v)
+		t.written = wire.AppendUvarints(t.written, *v)
 	} else if read {
-		*v = t.r.uvarint()
+		*v = t.r.Uvarint()
 	}
 }
 
 func (t *tags) smallNumber(tag byte, v *uint32) {
 	write, read := t.begin(tag, *v != 0)
 	if write {
-		t.written = appendUvarints(t.written, uint64(*v))
+		t.written = wire.AppendUvarints(t.written, uint64(*v))
 	} else if read {
-		*v = uint32(t.r.upTo(math.MaxUint32, "optional number"))
+		*v = uint32(t.r.UpTo(math.MaxUint32, "optional number"))
 	}
 }
 
 func (t *tags) priority(tag byte, v *int32) {
 	write, read := t.begin(tag, *v != 0)
 	if write {
-		t.written = appendUvarints(t.written, uint64(level(*v)))
+		t.written = wire.AppendUvarints(t.written, uint64(Level(*v)))
 	} else if read {
-		*v = int32(t.r.upTo(uint64(level(MaxPriority)), "priority")) - int32(level(0))
+		*v = int32(t.r.UpTo(uint64(Level(MaxPriority)), "priority")) - int32(Level(0))
 		if *v == 0 {
-			t.r.fail("the field with tag %d is empty", tag)
+			t.r.Fail("the field with tag %d is empty", tag)
 		}
 	}
 }
@@ -304,27 +305,27 @@ func (t *tags) priority(tag byte, v *int32) {
 func (t *tags) text(tag byte, v *string, bound int) {
 	write, read := t.begin(tag, *v != "")
 	if write {
-		t.written = appendString(t.written, *v)
+		t.written = wire.AppendString(t.written, *v)
 	} else if read {
-		*v = t.r.text(bound, "optional text")
+		*v = t.r.Text(bound, "optional text")
 	}
 }
 
 func (t *tags) names(tag byte, v *[]string) {
 	write, read := t.begin(tag, len(*v) > 0)
 	if write {
-		t.written = appendStrings(t.written, *v)
+		t.written = wire.AppendStrings(t.written, *v)
 	} else if read {
-		*v = t.r.names()
+		*v = readNames(&t.r)
 	}
 }
 
 func (t *tags) seal(tag byte, v *Seal) {
 	write, read := t.begin(tag, *v != Seal{})
 	if write {
-		t.written = appendID(t.written, *v)
+		t.written = wire.AppendID(t.written, *v)
 	} else if read {
-		*v = t.r.id()
+		*v = t.r.ID()
 	}
 }
 
@@ -333,20 +334,20 @@ func (t *tags) numbers(tag byte, v *[]uint32) {
 	if write {
 		t.written = appendSlots(t.written, *v)
 	} else if read {
-		*v = t.r.slots()
+		*v = readSlots(&t.r)
 	}
 }
 
 func (t *tags) amounts(tag byte, v *[]Amount) {
 	write, read := t.begin(tag, len(*v) > 0)
 	if write {
-		t.written = appendUvarints(t.written, uint64(len(*v)))
+		t.written = wire.AppendUvarints(t.written, uint64(len(*v)))
 		for _, a := range *v {
-			t.written = appendUvarints(t.written, uint64(a.Take), uint64(a.Count))
+			t.written = wire.AppendUvarints(t.written, uint64(a.Take), uint64(a.Count))
 		}
 	} else if read {
-		for range t.r.count(MaxLocks, 2, "amounts") {
-			*v = append(*v, Amount{Take: uint32(t.r.upTo(MaxTake, "slots to take")), Count: uint32(t.r.upTo(math.MaxUint32, "slots"))})
+		for range t.r.Count(MaxLocks, 2, "amounts") {
+			*v = append(*v, Amount{Take: uint32(t.r.UpTo(MaxTake, "slots to take")), Count: uint32(t.r.UpTo(math.MaxUint32, "slots"))})
 		}
 	}
 }
@@ -354,7 +355,7 @@ func (t *tags) amounts(tag byte, v *[]Amount) {
 func (t *tags) tickets(tag byte, v *[]Ticket) {
 	write, read := t.begin(tag, len(*v) > 0)
 	if write {
-		t.written = appendNumbers(t.written, *v)
+		t.written = wire.AppendNumbers(t.written, *v)
 	} else if read {
 		*v = readNumbers[Ticket](&t.r)
 	}
@@ -363,8 +364,8 @@ func (t *tags) tickets(tag byte, v *[]Ticket) {
 func (t *tags) exit(tag byte, v *Exit) {
 	write, read := t.begin(tag, *v != ExitUnknown)
 	if write {
-		t.written = appendUvarints(t.written, uint64(*v))
+		t.written = wire.AppendUvarints(t.written, uint64(*v))
 	} else if read {
-		*v = Exit(t.r.upTo(uint64(maxExit), "exit status"))
+		*v = Exit(t.r.UpTo(uint64(maxExit), "exit status"))
 	}
 }

@@ -1,4 +1,4 @@
-package fsm
+package schema
 
 // Code says how a command ended. The comments on the codes refer to fields of [Result].
 type Code uint8
@@ -149,7 +149,7 @@ const (
 	CausePreempted         // the hold has given way to a waiter, whose owner is Event.By
 	CauseDrained           // the hold has given way to a Vacate of Event.By
 
-	lastCause = CauseDrained
+	LastCause = CauseDrained
 )
 
 func (c Cause) String() string {
@@ -196,7 +196,7 @@ type Event struct {
 	Wait  *Wait  `json:"-"` // for an event of a waiter, and with Waited
 	Exit  Exit   `json:"-"` // EventReleased, and with GaveUp
 	Unix  Millis `json:"-"` // Entry.Unix; the table leaves it to its caller to set this
-	Count uint32 `json:"-"` // for a hold: the count of its first lock; see [Machine.Slots]
+	Count uint32 `json:"-"` // for a hold: the count of its first lock; see fsm.Machine.Slots
 
 	GaveUp bool `json:"-"` // EventWithdrawn: see [GiveUp]
 }

@@ -1,4 +1,4 @@
-package fsm
+package schema
 
 import "github.com/lockerd/lockerd/internal/rules/fact"
 
@@ -106,7 +106,7 @@ type Acquire struct {
 	SignsOff bool `json:",omitempty"`
 
 	// Standby says that the request means to wait while another holder does its job. It changes no grant: see
-	// [Machine.OldestCountedWait]. It is dropped below format 12.
+	// fsm.Machine.OldestCountedWait. It is dropped below format 12.
 	Standby bool `json:",omitempty"`
 
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.
@@ -230,9 +230,9 @@ type NodesBack struct{ Nodes []Incarnation }
 
 func (a Acquire) kind() byte {
 	switch {
-	case formatOfTags(&a) != 0:
+	case FormatOfTags(&a) != 0:
 		return kindAcquireTagged
-	case a.needsNotice():
+	case a.NeedsNotice():
 		return kindAcquireNotice
 	case !a.isZero():
 		return kindAcquireExtras
@@ -280,10 +280,14 @@ func (c Renew) kind() byte {
 	return kindRenew
 }
 
-func (Tick) kind() byte      { return kindTick }
-func (NodeJoin) kind() byte  { return kindNodeJoin }
-func (NodeGone) kind() byte  { return kindNodeGone }
+func (Tick) kind() byte { return kindTick }
+
+func (NodeJoin) kind() byte { return kindNodeJoin }
+
+func (NodeGone) kind() byte { return kindNodeGone }
+
 func (NodesAway) kind() byte { return kindNodesAway }
+
 func (NodesBack) kind() byte { return kindNodesBack }
 
 // Proposal is a command as a node sent it. The node Ask.Node has received the answers to all its

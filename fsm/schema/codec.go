@@ -1,9 +1,10 @@
-package fsm
+package schema
 
 import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
@@ -38,37 +39,37 @@ func AppendEntry(dst []byte, e Entry) []byte {
 // AppendUnixEntryHead appends the start of an entry, with Entry.Unix unless that is 0. The caller appends its encoded proposals.
 func AppendUnixEntryHead(dst []byte, now, unix Millis, proposals int) []byte {
 	if unix == 0 {
-		dst = binary.AppendUvarint(append(dst, version), uint64(now))
+		dst = binary.AppendUvarint(append(dst, wire.Version), uint64(now))
 	} else {
-		dst = appendMoment(append(dst, versionUnix), Moment{now, unix})
+		dst = AppendMoment(append(dst, versionUnix), Moment{now, unix})
 	}
 	return binary.AppendUvarint(dst, uint64(proposals))
 }
 
-// DecodeEntry decodes an entry that [AppendEntry] encoded. It returns [ErrNewer] if the entry
+// DecodeEntry decodes an entry that [AppendEntry] encoded. It returns [wire.ErrNewer] if the entry
 // contains a version, a format, a command kind or an order flag from a later release. For any other
-// bad input it returns [ErrCorrupt].
+// bad input it returns [wire.ErrCorrupt].
 func DecodeEntry(b []byte) (Entry, error) {
 	if len(b) > MaxEntry {
-		return Entry{}, fmt.Errorf("reading a log entry: %w: %d bytes long", ErrCorrupt, len(b))
+		return Entry{}, fmt.Errorf("reading a log entry: %w: %d bytes long", wire.ErrCorrupt, len(b))
 	}
-	r := &reader{b: b}
-	v := r.versionTo(versionUnix)
-	e := Entry{Now: r.millis()}
+	r := &wire.Reader{Rest: b}
+	v := r.VersionTo(versionUnix)
+	e := Entry{Now: ReadMillis(r)}
 	if v == versionUnix {
-		e.Unix = r.millis()
+		e.Unix = ReadMillis(r)
 		if e.Unix == 0 {
-			r.fail("the Unix time is 0")
+			r.Fail("the Unix time is 0")
 		}
 	}
-	n := r.count(MaxProposals, 3, "proposals")
+	n := r.Count(MaxProposals, 3, "proposals")
 	if n > 0 {
 		e.Proposals = make([]Proposal, n)
 		for i := range e.Proposals {
-			e.Proposals[i] = r.proposal()
+			e.Proposals[i] = readProposal(r)
 		}
 	}
-	err := r.end()
+	err := r.End()
 	if err != nil {
 		return Entry{}, fmt.Errorf("reading a log entry: %w", err)
 	}
@@ -79,38 +80,38 @@ func DecodeEntry(b []byte) (Entry, error) {
 //
 //	version, kind, uvarint length, (Ask, uvarint Floor, fields of the command)
 func AppendProposal(dst []byte, p Proposal) []byte {
-	kind := kindOf(p.Command)
-	dst = append(dst, version, kind)
+	kind := KindOf(p.Command)
+	dst = append(dst, wire.Version, kind)
 	start := len(dst)
 	dst = appendAsk(dst, p.Ask)
 	dst = binary.AppendUvarint(dst, p.Floor)
 	if kind != 0 {
 		dst = appendCommand(dst, kind, p.Command)
 	}
-	return prefixLen(dst, start)
+	return wire.PrefixLen(dst, start)
 }
 
 // DecodeProposal reads one proposal from the front of b and returns the rest.
 func DecodeProposal(b []byte) (Proposal, []byte, error) {
-	r := &reader{b: b}
-	p := r.proposal()
-	if r.err != nil {
-		return Proposal{}, nil, fmt.Errorf("reading a proposal: %w", r.err)
+	r := &wire.Reader{Rest: b}
+	p := readProposal(r)
+	if r.Err != nil {
+		return Proposal{}, nil, fmt.Errorf("reading a proposal: %w", r.Err)
 	}
-	return p, r.b, nil
+	return p, r.Rest, nil
 }
 
-func (r *reader) proposal() Proposal {
-	r.version()
-	kind := r.byte()
+func readProposal(r *wire.Reader) Proposal {
+	r.Version()
+	kind := r.Byte()
 	if kind != 0 && commands[kind] == nil {
-		r.failNewer("command kind %d is not known here", kind)
+		r.FailNewer("command kind %d is not known here", kind)
 	}
-	body := r.sub(MaxCommand, "command")
-	p := Proposal{Ask: body.ask(), Floor: body.uvarint(), Command: body.command(kind)}
-	err := body.end()
-	if err != nil && r.err == nil {
-		r.err, r.b = err, nil
+	body := r.Sub(MaxCommand, "command")
+	p := Proposal{Ask: readAsk(&body), Floor: body.Uvarint(), Command: readCommand(&body, kind)}
+	err := body.End()
+	if err != nil && r.Err == nil {
+		r.Err, r.Rest = err, nil
 	}
 	return p
 }
@@ -128,136 +129,136 @@ func appendCommand(b []byte, kind byte, c Command) []byte {
 		}
 		return b
 	case Release:
-		b = appendUvarints(appendStrings(appendID(appendString(b, c.Owner), c.ID), c.Locks), c.Fence)
+		b = wire.AppendUvarints(wire.AppendStrings(wire.AppendID(wire.AppendString(b, c.Owner), c.ID), c.Locks), c.Fence)
 		if kind == kindReleaseExit {
-			b = appendUvarints(b, uint64(c.Exit))
+			b = wire.AppendUvarints(b, uint64(c.Exit))
 		}
 		return b
 	case Renew:
-		b = appendBool(appendUvarints(appendString(b, c.Owner), c.Fence), c.Attach)
+		b = wire.AppendBool(wire.AppendUvarints(wire.AppendString(b, c.Owner), c.Fence), c.Attach)
 		if kind != kindRenew {
 			b = appendPin(b, c.Pin)
 		}
 		if kind == kindRenewPinnedBy || kind == kindRenewPinKind || kind == kindRenewSent {
-			b = appendString(b, c.PinnedBy)
+			b = wire.AppendString(b, c.PinnedBy)
 		}
 		if kind == kindRenewPinKind || kind == kindRenewSent {
-			b = appendString(b, string(c.PinKind))
+			b = wire.AppendString(b, string(c.PinKind))
 		}
 		if kind == kindRenewSent {
-			b = appendUvarints(b, c.Sent)
+			b = wire.AppendUvarints(b, c.Sent)
 		}
 		return b
 	case Withdraw:
 		return appendAsk(b, c.Ask)
 	case ProcessGone:
-		return appendNumbers(appendNumbers(appendProcess(b, c.Process), c.Fences), c.Tickets)
+		return wire.AppendNumbers(wire.AppendNumbers(appendProcess(b, c.Process), c.Fences), c.Tickets)
 	}
 	return append(b, commands[kind].encode(c)...) // if b went through the interface, it would move to the heap
 }
 
-func (r *reader) command(kind byte) (c Command) {
+func readCommand(r *wire.Reader, kind byte) (c Command) {
 	switch kind {
 	case 0:
-		r.fail("unknown command kind 0")
+		r.Fail("unknown command kind 0")
 		return nil
 	case kindAcquire:
-		return r.acquire()
+		return readAcquire(r)
 	case kindAcquireExtras, kindAcquireNotice:
-		c := r.acquire()
-		c.Extras = r.extras()
-		if c.isZero() || c.needsNotice() != (kind == kindAcquireNotice) {
-			r.fail("a request without the extras that its kind announces")
+		c := readAcquire(r)
+		c.Extras = readExtras(r)
+		if c.isZero() || c.NeedsNotice() != (kind == kindAcquireNotice) {
+			r.Fail("a request without the extras that its kind announces")
 		}
 		return c
 	case kindAcquireTagged:
-		c := r.acquire()
-		c.Extras = r.extras()
-		r.someTags(c.tagged)
+		c := readAcquire(r)
+		c.Extras = readExtras(r)
+		readSomeTags(r, c.tagged)
 		return c
 	case kindRelease, kindReleaseExit:
-		return r.release(kind)
+		return readRelease(r, kind)
 	case kindRenew, kindRenewPin, kindRenewPinnedBy, kindRenewPinKind, kindRenewSent:
-		return r.renew(kind)
+		return readRenew(r, kind)
 	case kindWithdraw:
-		return Withdraw{Ask: r.ask()}
+		return Withdraw{Ask: readAsk(r)}
 	case kindProcessGone, kindProcessGoneUnwatched:
 		return ProcessGone{
-			Process: r.process(), Fences: readNumbers[Fence](r), Tickets: readNumbers[Ticket](r),
+			Process: readProcess(r), Fences: readNumbers[Fence](r), Tickets: readNumbers[Ticket](r),
 			Unwatched: kind == kindProcessGoneUnwatched,
 		}
 	}
-	if r.err == nil { // so the kind is known
+	if r.Err == nil { // so the kind is known
 		c, *r = commands[kind].decode(kind, *r)
 	}
 	return c
 }
 
-func (r *reader) release(kind byte) Release {
-	c := Release{Owner: r.text(MaxOwner, "owner"), ID: r.id(), Locks: r.names(), Fence: Fence(r.uvarint())}
+func readRelease(r *wire.Reader, kind byte) Release {
+	c := Release{Owner: r.Text(MaxOwner, "owner"), ID: r.ID(), Locks: readNames(r), Fence: Fence(r.Uvarint())}
 	if kind == kindReleaseExit {
-		c.Exit = r.exit()
+		c.Exit = readExit(r)
 		if c.Exit == ExitUnknown {
-			r.fail("a release without the exit status that its kind announces")
+			r.Fail("a release without the exit status that its kind announces")
 		}
 	}
 	return c
 }
 
-func (r *reader) renew(kind byte) Renew {
-	c := Renew{Owner: r.text(MaxOwner, "owner"), Fence: Fence(r.uvarint()), Attach: r.bool()}
+func readRenew(r *wire.Reader, kind byte) Renew {
+	c := Renew{Owner: r.Text(MaxOwner, "owner"), Fence: Fence(r.Uvarint()), Attach: r.Bool()}
 	if kind != kindRenew {
-		c.Pin = r.pin()
+		c.Pin = readPin(r)
 	}
 	if kind == kindRenewPinnedBy || kind == kindRenewPinKind || kind == kindRenewSent {
-		c.PinnedBy = r.text(MaxKeptBy, "list of processes")
+		c.PinnedBy = r.Text(MaxKeptBy, "list of processes")
 	}
 	if kind == kindRenewPinKind || kind == kindRenewSent {
-		c.PinKind = fact.Pin(r.text(fact.MaxKind, "kind of pin"))
+		c.PinKind = fact.Pin(r.Text(fact.MaxKind, "kind of pin"))
 	}
 	if kind == kindRenewSent {
-		c.Sent = r.uvarint()
+		c.Sent = r.Uvarint()
 	}
 	if c.kind() != kind {
-		r.fail("a renewal without the pin or the processes that its kind announces")
+		r.Fail("a renewal without the pin or the processes that its kind announces")
 	}
 	return c
 }
 
 func appendAcquire(b []byte, a Acquire) []byte {
-	b = appendString(b, a.Owner)
-	b = appendID(b, a.ID)
+	b = wire.AppendString(b, a.Owner)
+	b = wire.AppendID(b, a.ID)
 	b = binary.AppendUvarint(b, a.Turn)
-	b = appendStrings(b, a.Locks)
+	b = wire.AppendStrings(b, a.Locks)
 	b = append(b, byte(a.Choice), byte(a.Mode))
 	b = binary.AppendUvarint(b, uint64(a.Slots))
-	b = append(b, flagIf(a.Block, flagBlock)|flagIf(a.Autounlock, flagAutounlock))
-	b = appendUvarints(b, a.Limit, a.Lease)
+	b = append(b, wire.FlagIf(a.Block, flagBlock)|wire.FlagIf(a.Autounlock, flagAutounlock))
+	b = wire.AppendUvarints(b, a.Limit, a.Lease)
 	return appendProcess(b, a.Process)
 }
 
-func (r *reader) acquire() Acquire {
-	a := Acquire{Owner: r.text(MaxOwner, "owner"), ID: r.id(), Turn: r.uvarint(), Locks: r.names()}
-	a.Choice = Choice(r.byte())
-	a.Mode = r.mode()
+func readAcquire(r *wire.Reader) Acquire {
+	a := Acquire{Owner: r.Text(MaxOwner, "owner"), ID: r.ID(), Turn: r.Uvarint(), Locks: readNames(r)}
+	a.Choice = Choice(r.Byte())
+	a.Mode = readMode(r)
 	if a.Choice > All {
-		r.fail("unknown choice %d", a.Choice)
+		r.Fail("unknown choice %d", a.Choice)
 	}
-	a.Slots = uint32(r.upTo(1<<32-1, "slots"))
-	flags := r.byte()
+	a.Slots = uint32(r.UpTo(1<<32-1, "slots"))
+	flags := r.Byte()
 	if flags > flagBlock|flagAutounlock {
-		r.fail("unknown flags %#x", flags)
+		r.Fail("unknown flags %#x", flags)
 	}
 	a.Block, a.Autounlock = flags&flagBlock != 0, flags&flagAutounlock != 0
-	a.Limit, a.Lease = r.millis(), r.millis()
-	a.Process = r.process()
+	a.Limit, a.Lease = ReadMillis(r), ReadMillis(r)
+	a.Process = readProcess(r)
 	return a
 }
 
-func (r *reader) mode() Mode {
-	m := Mode(r.byte())
+func readMode(r *wire.Reader) Mode {
+	m := Mode(r.Byte())
 	if m > Slots {
-		r.fail("unknown mode %d", m)
+		r.Fail("unknown mode %d", m)
 	}
 	return m
 }
