@@ -405,8 +405,8 @@ func TestHTTPEventsAreBounded(t *testing.T) {
 	}
 	nodetest.Watch(t, s.URL+"/v1/events?by=bob")
 	n.role = "agent"
-	if code, body := nodetest.Get(t, s.URL+"/v1/events"); code != 501 || !strings.Contains(body, "ask a server") {
-		t.Errorf("events of an agent: got %d %s, want 501", code, body)
+	if code, body := nodetest.Get(t, s.URL+"/v1/events?by=bob"); code != 503 || !strings.Contains(body, nodetest.ErrFake.Error()) {
+		t.Errorf("events of an agent that reaches no server: got %d %s, want 503", code, body)
 	}
 }
 
@@ -522,7 +522,7 @@ func (*adminFake) FollowEvents(context.Context, string, bool) (<-chan api.Event,
 }
 
 func (*adminFake) History(context.Context, history.Query) (history.Page, error) {
-	return history.Page{}, nil
+	return history.Page{}, nodetest.ErrFake
 }
 
 func (*adminFake) Jobs(context.Context, history.JobQuery) (api.Jobs, error) { return api.Jobs{}, nil }
@@ -535,7 +535,7 @@ func (*adminFake) EventStreams() *ledger.Ledger {
 	return ledger.New(share.Streams, share.Bound(share.Streams, schema.MaxMemory))
 }
 
-// Done returns a closed channel, so that the console's recorder takes no part in these tests.
+// Done returns a closed channel, so that the console's recorder ends at once.
 func (*adminFake) Done() <-chan struct{} {
 	done := make(chan struct{})
 	close(done)
