@@ -43,6 +43,9 @@ func TestHalfClosedPostGetsAWholeAnswerOrAnError(t *testing.T) {
 	text, err := os.ReadFile("../docs/openapi.json")
 	nodetest.Must(t, err)
 	nodetest.Must(t, json.Unmarshal(text, &spec))
+	if len(spec.Paths) == 0 {
+		t.Fatal("the description of the API has no paths")
+	}
 	s := newOrderFarm(t)
 	for _, socket := range s.paths {
 		for path, route := range spec.Paths {

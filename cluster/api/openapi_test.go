@@ -57,6 +57,9 @@ func sources(dir string) (texts []string) {
 			texts = append(texts, string(must(os.ReadFile(path))))
 		}
 	}
+	if len(texts) == 0 {
+		panic(dir + " has no Go files")
+	}
 	return texts
 }
 

@@ -94,6 +94,9 @@ func TestRareFates(t *testing.T) {
 	prepareProcess(t)
 	files, err := os.ReadDir(storyFolder)
 	nodetest.Must(t, err)
+	if len(files) == 0 {
+		t.Fatal("there are no stories")
+	}
 	for i, file := range files {
 		if testenv.Race && i%raceStories != 0 {
 			continue

@@ -71,6 +71,9 @@ func TestClientThatClosesItsSendingSideGetsWholeAnswers(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/openapi.json")
 	nodetest.Must(t, err)
 	nodetest.Must(t, json.Unmarshal(text, &spec))
+	if len(spec.Paths) == 0 {
+		t.Fatal("the description of the API has no paths")
+	}
 	for path, methods := range spec.Paths {
 		if methods["get"] == nil || path == "/v1/events" {
 			continue

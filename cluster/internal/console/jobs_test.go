@@ -122,6 +122,9 @@ func TestAnotherUserReadsNoOutputThroughAnyRoute(t *testing.T) {
 	nodetest.Must(t, err)
 	var doc struct{ Paths map[string]map[string]any }
 	nodetest.Must(t, json.Unmarshal(text, &doc))
+	if len(doc.Paths) == 0 {
+		t.Fatal("the description of the API has no paths")
+	}
 	paths := strings.Fields("/ /console/lock /console/search /console/pools /console/hosts /console/host /console/graph /console/jobs /console/job")
 	for path, methods := range doc.Paths {
 		// The fake node has no answer for these. They come from the table, which never has the output.
