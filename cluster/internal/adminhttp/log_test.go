@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
@@ -41,7 +42,7 @@ func TestLongUserTextIsCutInTheLog(t *testing.T) {
 		{"/v1/break", `{"locks":["LONG"],"by":"LONG"}`, "", "break:"},
 		{"/v1/pause", `{"scope":"lock","name":"NAME"}`, "", "pause:"},
 	} {
-		n := logFake{&adminFake{Node: nodetest.New(t)}}
+		n := logFake{&adminFake{Node: nodetest.New(t), events: feed.New()}}
 		n.Apply(schema.Acquire{Owner: fill.Replace("NAME"), Locks: []string{fill.Replace("NAME")}}, nil)
 		if c.refusal != "" {
 			n.Fail = Refusal(fill.Replace(c.refusal))
