@@ -224,11 +224,15 @@ func (k *keyedNode) gossipAs(m gossip.Member, secret []byte) error {
 // fixedMeta is a memberlist.Delegate that only describes its member.
 type fixedMeta struct{ meta []byte }
 
-func (f fixedMeta) NodeMeta(int) []byte           { return f.meta }
-func (fixedMeta) NotifyMsg([]byte)                {}
+func (f fixedMeta) NodeMeta(int) []byte { return f.meta }
+
+func (fixedMeta) NotifyMsg([]byte) {}
+
 func (fixedMeta) GetBroadcasts(int, int) [][]byte { return nil }
-func (fixedMeta) LocalState(bool) []byte          { return nil }
-func (fixedMeta) MergeRemoteState([]byte, bool)   {}
+
+func (fixedMeta) LocalState(bool) []byte { return nil }
+
+func (fixedMeta) MergeRemoteState([]byte, bool) {}
 
 func TestGossipNeedsTheKeyAndProvesNoRole(t *testing.T) {
 	t.Parallel()

@@ -313,7 +313,7 @@ func TestAnchorClosesWithItsHold(t *testing.T) {
 		if !n.isAnchored(fence) {
 			t.Error("the anchor is gone after a renewal")
 		}
-		if err := n.resync.reloadOwned(n.life.ctx); err != nil {
+		if err := n.resync.reloadOwned(n.life.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if !n.isAnchored(fence) {

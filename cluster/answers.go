@@ -152,11 +152,11 @@ func (srv *server) mayAsk(p *peer, method byte, payload []byte) error {
 
 // asked answers in a new goroutine: the answer may wait for the log, and must not delay later frames.
 func (srv *server) asked(p *peer, id uint64, method byte, payload []byte) {
-	srv.life.run(func() { srv.answer(p, id, method, payload) })
+	srv.life.Run(func() { srv.answer(p, id, method, payload) })
 }
 
 func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
-	ctx, cancel := context.WithTimeout(srv.life.ctx, srv.cfg.NoLeaderGrace)
+	ctx, cancel := context.WithTimeout(srv.life.Context(), srv.cfg.NoLeaderGrace)
 	defer cancel()
 	b, err := []byte(nil), fmt.Errorf("node %s runs an older release that does not know the request %q: upgrade that node", srv.cfg.Name, method)
 	if f := srv.answers[method]; f != nil {
@@ -165,7 +165,7 @@ func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
 			b, err = f(ctx, payload)
 		}
 	}
-	if srv.life.ctx.Err() != nil {
+	if srv.life.Context().Err() != nil {
 		// This node is stopping, so send nothing. The asking node would treat an error as final,
 		// instead of retrying with the next leader.
 		return

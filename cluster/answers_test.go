@@ -19,7 +19,7 @@ func TestStoppingNodeDoesNotAnswer(t *testing.T) {
 		srv := unopened(t, Config{NoLeaderGrace: time.Minute}).server
 		srv.answers = map[byte]answerer{'x': func(context.Context, []byte) ([]byte, error) {
 			if stops {
-				srv.life.stop()
+				srv.life.Stop(ErrClosed)
 			}
 			return nil, clientport.ErrClosed
 		}}

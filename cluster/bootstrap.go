@@ -32,7 +32,7 @@ func (srv *server) bootstrapCluster() {
 	var lastReason string
 	for {
 		select {
-		case <-srv.life.ctx.Done():
+		case <-srv.life.Context().Done():
 			return
 		case <-t.C:
 		}
@@ -77,7 +77,7 @@ func (srv *server) tryBootstrap(servers []gossip.Member) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(srv.life.ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(srv.life.Context(), dialTimeout)
 	defer cancel()
 	for _, s := range servers {
 		if s.ID == srv.self.id {

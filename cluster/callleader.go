@@ -65,7 +65,7 @@ func (rt *router) awaitLeader(ctx context.Context, changed <-chan struct{}, err 
 	select {
 	case <-changed:
 	case <-t.C:
-	case <-rt.life.ctx.Done():
+	case <-rt.life.Context().Done():
 		return clientport.ErrClosed
 	case <-ctx.Done():
 		return fmt.Errorf("%w (%w)", context.Cause(ctx), err)

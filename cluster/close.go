@@ -52,7 +52,7 @@ func (n *Node) Close(ctx context.Context) error {
 		}
 	}
 
-	n.life.stop()
+	n.life.Stop(ErrClosed)
 	failed, retired := n.Err() != nil, errors.Is(n.Err(), ErrRemoved)
 
 	if failed && !retired {
@@ -72,7 +72,7 @@ func (n *Node) Close(ctx context.Context) error {
 	case n.cfg.PeerListener != nil:
 		errs = append(errs, ignoreClosed(n.cfg.PeerListener.Close()))
 	}
-	if err := waitFor(ctx, func() error { n.life.wg.Wait(); return nil }); err != nil {
+	if err := waitFor(ctx, func() error { n.life.Wait(); return nil }); err != nil {
 		errs = append(errs, err)
 	} else {
 		for _, c := range closers {
@@ -87,7 +87,7 @@ func (n *Node) Close(ctx context.Context) error {
 	if failed {
 		return nil // Err has the cause; the errors collected here only follow from it
 	}
-	close(n.life.done)
+	n.life.Finish()
 	return errors.Join(errs...)
 }
 

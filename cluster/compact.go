@@ -43,7 +43,7 @@ func (srv *server) logWritten(size int) {
 func (srv *server) compactSoon(trailing uint64) {
 	c := &srv.compaction
 	if c.running.CompareAndSwap(false, true) {
-		srv.life.run(func() {
+		srv.life.Run(func() {
 			defer c.running.Store(false)
 			srv.compact(trailing)
 		})
@@ -63,7 +63,7 @@ func (srv *server) compactEarly(free int64) bool {
 		c.running.Store(false)
 		return false
 	}
-	srv.life.run(func() {
+	srv.life.Run(func() {
 		defer c.running.Store(false)
 		// The snapshot of a large table must not fill the disk: a failed write to the log stops the server.
 		switch size := srv.snapshotSize(); {
@@ -110,7 +110,7 @@ func (srv *server) compact(trailing uint64) {
 	}
 	// Raft has no value for its error after a change of the servers: see takeSnapshot in its snapshot.go.
 	tooEarly := errors.Is(err, raft.ErrNothingNewToSnapshot) || strings.HasPrefix(err.Error(), "cannot take snapshot now")
-	if !tooEarly && srv.life.ctx.Err() == nil {
+	if !tooEarly && srv.life.Context().Err() == nil {
 		c.failure.Store(&err)
 		srv.log.Error("snapshot failed: the log grows until a later one succeeds", "error", err)
 	}

@@ -129,7 +129,7 @@ func (ps *peers) correctAgents(list []api.Member) []api.Member {
 // sweepDeparted drops what this server and gossip remember of nodes that are gone, until the node stops.
 func (srv *server) sweepDeparted() {
 	var due map[string]time.Time
-	for ctx := srv.life.ctx; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, sweepEvery) {
+	for ctx := srv.life.Context(); ctx.Err() == nil; _ = ctxtime.Sleep(ctx, sweepEvery) {
 		inTable := make(map[schema.Incarnation]bool)
 		srv.replica.View(func(m *fsm.Machine) {
 			for _, node := range m.Nodes() {
@@ -172,7 +172,7 @@ func (srv *server) probeAgents(due map[string]time.Time) map[string]time.Time {
 	if len(list) == 0 {
 		return next
 	}
-	if ids := srv.roster.gossip.Probe(list); len(ids) > 0 && srv.life.ctx.Err() == nil {
+	if ids := srv.roster.gossip.Probe(list); len(ids) > 0 && srv.life.Context().Err() == nil {
 		srv.roster.gossip.Suspect(srv.self.id, ids)
 		srv.peers.broadcast(peerwire.FrameSuspects, mustJSON(ids))
 	}

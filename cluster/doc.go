@@ -199,7 +199,7 @@
 //
 // # Goroutines and mutexes
 //
-// lifetime.run starts a node's goroutines. Some of these start others. Each ends when the node's
+// Lifetime.Run starts a node's goroutines. Some of these start others. Each ends when the node's
 // context does, and Close waits for all of them.
 //
 // Each part guards its own state. router.mu makes a change of the route atomic, including the

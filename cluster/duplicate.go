@@ -26,7 +26,7 @@ func (srv *server) watchAddress() {
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		return srv.cfg.dialPeer(ctx, addr, headerProof)
 	}
-	for ctx := srv.life.ctx; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, addressCheckEvery) {
+	for ctx := srv.life.Context(); ctx.Err() == nil; _ = ctxtime.Sleep(ctx, addressCheckEvery) {
 		id, err := access.ServerAt(ctx, dial, srv.self.addr)
 		if err != nil {
 			continue
@@ -34,7 +34,7 @@ func (srv *server) watchAddress() {
 		taken := id != srv.self.id
 		srv.addressTaken.Store(taken)
 		if taken && srv.isUnused(ctx) {
-			srv.life.leave(duplicateError{srv.self.addr, srv.cfg.DataDir})
+			srv.life.Leave(duplicateError{srv.self.addr, srv.cfg.DataDir})
 			return
 		}
 	}

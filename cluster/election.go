@@ -41,7 +41,7 @@ func (srv *server) serverDied(id string) {
 	if rank < 0 {
 		return
 	}
-	srv.life.run(func() {
+	srv.life.Run(func() {
 		srv.awaitTurn(rank, len(voters))
 		srv.standForElection(id)
 	})
@@ -51,11 +51,11 @@ func (srv *server) serverDied(id string) {
 // each needs the other's vote, so a refusal ends the wait.
 func (srv *server) awaitTurn(rank, voters int) {
 	turn := time.Now().Add(time.Duration(rank) * candidateGap)
-	for srv.life.ctx.Err() == nil && time.Now().Before(turn) {
+	for srv.life.Context().Err() == nil && time.Now().Before(turn) {
 		if voters == 2 && srv.elections.RefusedWithin(candidateGap) {
 			return
 		}
-		_ = ctxtime.Sleep(srv.life.ctx, 2*time.Millisecond)
+		_ = ctxtime.Sleep(srv.life.Context(), 2*time.Millisecond)
 	}
 }
 
@@ -63,7 +63,7 @@ func (srv *server) awaitTurn(rank, voters int) {
 // Over slow links, that candidate's victory becomes known only after this node's turn, and a further election would depose it.
 // If the candidate loses for its log, a voter that has refused it stands next.
 func (srv *server) standForElection(dead string) {
-	if srv.life.ctx.Err() != nil {
+	if srv.life.Context().Err() != nil {
 		return
 	}
 	_, id := srv.raft.LeaderWithID()

@@ -20,7 +20,7 @@ type (
 
 func (n *Node) newOrders() *orders.Duties {
 	return orders.New(orders.Config{
-		Name: n.cfg.Name, Log: n.log, Context: n.life.ctx, Run: n.life.run, Grace: n.cfg.OrderGrace, Executor: n.cfg.Executor,
+		Name: n.cfg.Name, Log: n.log, Context: n.life.Context(), Run: n.life.Run, Grace: n.cfg.OrderGrace, Executor: n.cfg.Executor,
 		Locks:       func(by string) *TaskLocks { return &TaskLocks{Table: tableForTasks{n}, By: by} },
 		Incarnation: n.pending.Incarnation, LeaderChanged: n.router.leaderChanged, Ask: n.router.askOrders, Submit: n.Submit,
 	})
@@ -29,9 +29,11 @@ func (n *Node) newOrders() *orders.Duties {
 // tableForTasks is the lock table as executors use it.
 type tableForTasks struct{ *Node }
 
-func (t tableForTasks) Host() string          { return t.cfg.Host }
+func (t tableForTasks) Host() string { return t.cfg.Host }
+
 func (t tableForTasks) Place() liveness.Place { return t.liveness.Place() }
-func (t tableForTasks) Closed() bool          { return t.life.ctx.Err() != nil }
+
+func (t tableForTasks) Closed() bool { return t.life.Context().Err() != nil }
 
 func (t tableForTasks) TaskHolds(ctx context.Context, q orders.HoldQuery) ([]orders.TaskHold, error) {
 	a, err := t.Inquire(ctx, question.Question{Topic: question.TaskHolds, Task: q})

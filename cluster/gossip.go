@@ -15,7 +15,7 @@ import (
 func (n *Node) openGossip() (err error) {
 	client := n.clientAddr() // only once, because it may look up a name
 	c := gossip.Config{
-		Log: n.log, Context: n.life.ctx, ID: n.self.id, Agent: n.cfg.Agent,
+		Log: n.log, Context: n.life.Context(), ID: n.self.id, Agent: n.cfg.Agent,
 		Bind: n.cfg.Gossip, Advertise: n.cfg.Advertise, Join: n.cfg.Join, Network: n.cfg.gossipNetwork,
 		Cluster:   n.self.clusterID,
 		Related:   datadir.Related,

@@ -14,7 +14,7 @@ import (
 
 // watchHangs notices when the disk hangs. It makes no call that could wait for that disk.
 func (srv *server) watchHangs() {
-	for was := false; srv.life.ctx.Err() == nil; _ = ctxtime.Sleep(srv.life.ctx, raftstore.CheckEvery) {
+	for was := false; srv.life.Context().Err() == nil; _ = ctxtime.Sleep(srv.life.Context(), raftstore.CheckEvery) {
 		hung := srv.disk.Hung()
 		switch {
 		case hung && !was:

@@ -56,7 +56,7 @@ func (n *Node) localFacts() health.Local {
 	l.Clients, l.Now, l.Certificate = n.clients.Usage(), time.Now(), n.access.Validity()
 	l.DiskLow, l.DiskFree = n.role.diskSpace()
 	l.DiskHangs = n.server != nil && n.server.diskHangs()
-	if l.Stopped == nil && n.life.ctx.Err() != nil {
+	if l.Stopped == nil && n.life.Context().Err() != nil {
 		l.Stopped = clientport.ErrClosed
 	}
 	if n.router.leading.Load() == nil && n.router.leaderLink() == nil {

@@ -100,9 +100,9 @@ func (srv *server) fetchHistory() {
 	if srv.cfg.Stores != nil { // such a server has no history
 		return
 	}
-	for pause := least; ctxtime.Sleep(srv.life.ctx, pause) == nil; {
+	for pause := least; ctxtime.Sleep(srv.life.Context(), pause) == nil; {
 		pause = min(2*pause, most)
-		if !srv.historyReader().Fetch(srv.life.ctx) {
+		if !srv.historyReader().Fetch(srv.life.Context()) {
 			pause = least
 		}
 	}
@@ -110,7 +110,7 @@ func (srv *server) fetchHistory() {
 
 // Note adds an administrator's action to the history.
 func (n *Node) Note(note schema.Note) {
-	ctx, cancel := context.WithTimeoutCause(n.life.ctx, noteWait, fmt.Errorf("no answer within %v", noteWait))
+	ctx, cancel := context.WithTimeoutCause(n.life.Context(), noteWait, fmt.Errorf("no answer within %v", noteWait))
 	defer cancel()
 	if _, err := n.Submit(ctx, note.Shortened()); err != nil {
 		n.log.Info("the history may lack an action", "action", note.Action, "error", err)
@@ -127,6 +127,6 @@ func (n *Node) Runs() *history.Runs {
 	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
 	r.Pools = history.StoredPools(n.server.replica.Exclusive)
 	r.Services, r.MoreServices = view.ServiceCounts(n.server.replica.View, n.server.replica.Now(), maxServiceLocks)
-	r.Trouble, _ = n.server.historyReader().Jobs(n.life.ctx, history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail
+	r.Trouble, _ = n.server.historyReader().Jobs(n.life.Context(), history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail
 	return r
 }

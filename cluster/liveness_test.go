@@ -393,7 +393,7 @@ func TestReusedPIDIsANewProcess(t *testing.T) {
 			u.hold("a", "first", old)
 			u.setPID(pid, 2, true)
 			u.hold("b", "second", old)
-			if err := u.n.resync.reloadOwned(u.n.life.ctx); err != nil {
+			if err := u.n.resync.reloadOwned(u.n.life.Context()); err != nil {
 				t.Fatal(err)
 			}
 			u.kill(pidprobe.Process{Host: host, PID: pid, Start: 1})

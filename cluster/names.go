@@ -15,7 +15,7 @@ func (srv *server) keepNames() {
 	saved, _ := datadir.LoadNames(srv.cfg.DataDir)
 	for {
 		select {
-		case <-srv.life.ctx.Done():
+		case <-srv.life.Context().Done():
 			return
 		case <-srv.roster.gossip.Named():
 		}

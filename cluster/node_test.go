@@ -326,6 +326,6 @@ func unopened(t *testing.T, cfg Config) *Node {
 		cfg.Logger = testLogger(cfg.Name)
 	}
 	n := newNode(t.Context(), cfg, "host")
-	t.Cleanup(n.life.stop)
+	t.Cleanup(func() { n.life.Stop(ErrClosed) })
 	return n
 }

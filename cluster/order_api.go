@@ -63,11 +63,11 @@ func (n *Node) submitOrder(ctx context.Context, c schema.Command) (schema.Result
 	answered := make(chan outcome) // unbuffered, so that the sender knows whether the caller got the outcome
 	left := make(chan struct{})
 	defer close(left)
-	n.life.run(func() {
-		if n.life.ctx.Err() != nil {
+	n.life.Run(func() {
+		if n.life.Context().Err() != nil {
 			return
 		}
-		res, err := n.Submit(n.life.ctx, c)
+		res, err := n.Submit(n.life.Context(), c)
 		select {
 		case answered <- outcome{res, err}:
 			if err == nil {
@@ -78,7 +78,7 @@ func (n *Node) submitOrder(ctx context.Context, c schema.Command) (schema.Result
 		if err != nil {
 			// The order may still open. Submit c again to learn the order's id. c has a nonce, so it
 			// opens only one order.
-			_ = ctxtime.Sleep(n.life.ctx, submitAgain)
+			_ = ctxtime.Sleep(n.life.Context(), submitAgain)
 			res = n.submitUntilAnswered(c)
 		}
 		if res.Order != 0 {
@@ -90,7 +90,7 @@ func (n *Node) submitOrder(ctx context.Context, c schema.Command) (schema.Result
 		return o.res, o.err
 	case <-ctx.Done():
 		return schema.Result{}, context.Cause(ctx)
-	case <-n.life.ctx.Done():
+	case <-n.life.Context().Done():
 		return schema.Result{}, clientport.ErrClosed
 	}
 }
@@ -98,7 +98,7 @@ func (n *Node) submitOrder(ctx context.Context, c schema.Command) (schema.Result
 // AbandonOrder ends an order because its requester has gone. It returns at once. The node
 // retries until the cluster has answered, or until the node stops.
 func (n *Node) AbandonOrder(id uint64) {
-	n.life.run(func() {
+	n.life.Run(func() {
 		n.submitUntilAnswered(schema.OrderEnd{Order: schema.OrderID(id), Reason: schema.OrderRequester})
 	})
 }
@@ -153,7 +153,7 @@ func (srv *server) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, er
 			return nil, nil
 		case <-ctx.Done():
 			return nil, nil
-		case <-srv.life.ctx.Done():
+		case <-srv.life.Context().Done():
 			return nil, clientport.ErrClosed
 		}
 	}

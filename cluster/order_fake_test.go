@@ -207,7 +207,8 @@ func (f *fakeFreeze) undo(cause string) {
 }
 
 func (f *fakeFreeze) Done() <-chan struct{} { return f.done }
-func (f *fakeFreeze) Err() error            { return nil }
+
+func (f *fakeFreeze) Err() error { return nil }
 
 func (f *fakeFreeze) Cause() string {
 	f.exec.mu.Lock()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/evidence"
+	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
@@ -100,7 +101,7 @@ func (ps *peers) noteUnusable(p *peer) {
 	ps.noteDisconnected(p, p.inc)
 }
 
-func (ps *peers) signalChange() { signal(ps.changed) }
+func (ps *peers) signalChange() { life.Signal(ps.changed) }
 
 // noteConnected records that inc is connected through p.
 func (ps *peers) noteConnected(p *peer, inc schema.Incarnation) {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
@@ -73,8 +72,8 @@ func FuzzPeerFrames(f *testing.F) {
 				t.Errorf("frame of kind %q: got error %v, want %v", kind, err, peerwire.ErrGarbage)
 			}
 		}
-		n.life.cancel(clientport.ErrClosed)
-		n.life.wg.Wait()
+		n.life.Stop(ErrClosed)
+		n.life.Wait()
 		_ = near.Close()
 		_ = far.Close()
 		var c schema.Counts

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
@@ -55,7 +56,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		srv.closers = append(srv.closers, func() error { return srv.leaveLogAsFound(hadSegments) })
 		stores, srv.stores = s, s
 	}
-	srv.disk = raftstore.NewDisk(stores, srv.life.fail)
+	srv.disk = raftstore.NewDisk(stores, srv.life.Fail)
 	srv.disk.Wrote = srv.diskWrites.Since
 	cache, err := raft.NewLogCache(logCacheEntries, srv.disk)
 	if err != nil {
@@ -67,7 +68,7 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 		place = srv.serverAddress
 	}
 	srv.trans = raftnet.New(raftnet.Config{
-		Context: srv.life.ctx, Log: raftnet.Logger{Logger: srv.log.Named("raft-net")},
+		Context: srv.life.Context(), Log: raftnet.Logger{Logger: srv.log.Named("raft-net")},
 		Listener: srv.access.OnlyServers(mux.Listen(headerRaft), "take part in Raft"),
 		Dial:     srv.dialRaft, First: headerRaft,
 		ID: raft.ServerID(srv.self.id), Advertise: srv.self.addr, Place: place, DiskWorks: srv.disk.Working,
@@ -85,14 +86,14 @@ func (srv *server) openRaft(mux *transport.Mux) error {
 	}
 	srv.raft, srv.entries = r, log
 	srv.router.withLog.Store(srv)
-	srv.life.run(func() {
+	srv.life.Run(func() {
 		if err := srv.trans.Serve(r, log); err != nil {
-			srv.life.fail(err)
+			srv.life.Fail(err)
 		}
 	})
-	srv.life.run(func() { srv.watchLeadership(notify) })
-	srv.life.run(srv.indexJobs)
-	srv.life.run(srv.fetchHistory)
+	srv.life.Run(func() { srv.watchLeadership(notify) })
+	srv.life.Run(srv.indexJobs)
+	srv.life.Run(srv.fetchHistory)
 	return nil
 }
 
@@ -194,7 +195,7 @@ func (srv *server) entryApplied(o schema.Outcome) {
 			lead.notePolls(o.Events)
 		}
 	}
-	signal(srv.applied)
+	life.Signal(srv.applied)
 	srv.noteLate(o.Events)
 }
 
@@ -230,7 +231,7 @@ func (srv *server) watchLeader() {
 		}
 		srv.setLeader(peerwire.Leader{ID: string(leader.ID), Addr: string(leader.Address), Term: term})
 		select {
-		case <-srv.life.ctx.Done():
+		case <-srv.life.Context().Done():
 			return
 		case o := <-ch:
 			if req, ok := o.Data.(raft.RequestVoteRequest); ok {
@@ -260,12 +261,12 @@ func (srv *server) setLeader(p peerwire.Leader) {
 func (srv *server) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(srv.life.ctx, cancel)()
+	defer context.AfterFunc(srv.life.Context(), cancel)()
 	conn, err := srv.cfg.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
-	return raftnet.CloseWith(srv.life.ctx, conn), nil
+	return raftnet.CloseWith(srv.life.Context(), conn), nil
 }
 
 // serverAddress returns the present address of a server. The server may have moved since addr

@@ -141,7 +141,7 @@ func recoded(list []pending.ClaimState, f func([]string) []string) []pending.Cla
 func (srv *server) catchUp(ctx context.Context) (readIndex, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(srv.life.ctx, func() { cancel(clientport.ErrClosed) })()
+	defer context.AfterFunc(srv.life.Context(), func() { cancel(clientport.ErrClosed) })()
 	var r readIndex
 	err := srv.router.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
 		if own != nil {
@@ -191,7 +191,7 @@ const (
 // If Raft.VerifyLeader is called while Raft shuts down, the result never comes. So Close makes
 // new calls of verifyLeader fail, and waits for the running ones before it shuts Raft down.
 func (lead *leaderTerm) verifyLeader() error {
-	if !lead.server.life.enter(&lead.server.verifying) {
+	if !lead.server.life.Enter(&lead.server.verifying) {
 		return clientport.ErrClosed
 	}
 	defer lead.server.verifying.Done()

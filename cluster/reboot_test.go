@@ -8,10 +8,9 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
-	"github.com/lockerd/lockerd/internal/test/testenv"
-
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestRebootEndsHoldsOfTheOldBoot restarts a node under other boot ids of its machine. The

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 
+	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
@@ -25,19 +26,19 @@ type resync struct {
 }
 
 func (rs *resync) start() {
-	rs.life.run(func() { rs.compareWhen(rs.pending.ReconcileDue(), rs.reloadClaims) })
-	rs.life.run(func() { rs.compareWhen(rs.ownedDue, rs.reloadOwned) })
+	rs.life.Run(func() { rs.compareWhen(rs.pending.ReconcileDue(), rs.reloadClaims) })
+	rs.life.Run(func() { rs.compareWhen(rs.ownedDue, rs.reloadOwned) })
 	if !rs.cfg.Agent && rs.cfg.Processes != nil {
 		once := make(chan struct{}, 1)
-		signal(once)
-		rs.life.run(func() { rs.compareWhen(once, rs.reviewDoubts) })
+		life.Signal(once)
+		rs.life.Run(func() { rs.compareWhen(once, rs.reviewDoubts) })
 	}
 }
 
 // reload asks for both comparisons.
 func (rs *resync) reload() {
 	rs.pending.MissedEvents()
-	signal(rs.ownedDue)
+	life.Signal(rs.ownedDue)
 }
 
 // heardMark asks for the comparisons that the leader's mark shows to be necessary.
@@ -47,18 +48,18 @@ func (rs *resync) heardMark(cluster string, m peerwire.Mark) {
 		rs.pending.MissedEvents()
 	}
 	if owned {
-		signal(rs.ownedDue)
+		life.Signal(rs.ownedDue)
 	}
 }
 
 // compareWhen completes a comparison after each signal, until the node stops. Only one is under way at a
 // time, so a slow leader is not asked again.
 func (rs *resync) compareWhen(due <-chan struct{}, compare func(context.Context) error) {
-	for owed := false; rs.life.ctx.Err() == nil; {
+	for owed := false; rs.life.Context().Err() == nil; {
 		if !owed {
 			select {
 			case <-due:
-			case <-rs.life.ctx.Done():
+			case <-rs.life.Context().Done():
 				return
 			}
 		}
@@ -66,7 +67,7 @@ func (rs *resync) compareWhen(due <-chan struct{}, compare func(context.Context)
 		case <-due: // this comparison serves that signal too
 		default:
 		}
-		ctx, cancel := rs.router.untilLeaderChanges(rs.life.ctx) // the old leader may never answer
+		ctx, cancel := rs.router.untilLeaderChanges(rs.life.Context()) // the old leader may never answer
 		err := compare(ctx)
 		owed = err != nil
 		if owed {

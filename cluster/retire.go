@@ -51,8 +51,8 @@ func (srv *server) retire() {
 	if err != nil {
 		srv.log.Error("cannot save that this server was removed", "error", err)
 	}
-	srv.life.run(func() {
-		_ = ctxtime.Sleep(srv.life.ctx, retireDelay)
-		srv.life.leave(removedFrom(srv.cfg.DataDir))
+	srv.life.Run(func() {
+		_ = ctxtime.Sleep(srv.life.Context(), retireDelay)
+		srv.life.Leave(removedFrom(srv.cfg.DataDir))
 	})
 }

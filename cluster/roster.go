@@ -30,7 +30,7 @@ func (ro *roster) watch(f func()) {
 		f()
 		ro.noteMoves()
 		select {
-		case <-ro.life.ctx.Done():
+		case <-ro.life.Context().Done():
 			return
 		case <-changed:
 		case <-t.C:
@@ -62,7 +62,7 @@ func (ro *roster) join(cluster string) {
 // announce spreads this node's description. It does not wait for the broadcast.
 func (ro *roster) announce() {
 	if ro.gossip != nil {
-		ro.life.run(ro.gossip.Announce)
+		ro.life.Run(ro.gossip.Announce)
 	}
 }
 

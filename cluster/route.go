@@ -137,7 +137,7 @@ func (rt *router) noLeader() error {
 	up, all := rt.reachable()
 	var voters map[string]bool
 	if srv := rt.withLog.Load(); srv != nil {
-		voters = srv.voterIDs(rt.life.ctx)
+		voters = srv.voterIDs(rt.life.Context())
 	}
 	switch {
 	case all == 0:
@@ -185,10 +185,10 @@ func (rt *router) syncLinks(servers map[string]string) {
 			l.setAddr(addr)
 			continue
 		}
-		ctx, cancel := context.WithCancel(rt.life.ctx)
+		ctx, cancel := context.WithCancel(rt.life.Context())
 		l := &linkRun{link: newLink(rt.owner, &rt.rest, rt.log, id, addr), stop: cancel}
 		rt.links[id] = l
-		rt.life.run(func() { l.run(ctx) })
+		rt.life.Run(func() { l.run(ctx) })
 	}
 	for id, l := range rt.links {
 		if _, ok := servers[id]; !ok {
@@ -264,7 +264,7 @@ func (rt *router) leaderChanged() <-chan struct{} {
 func (rt *router) untilLeaderChanges(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
 	changed := rt.leaderChanged()
-	rt.life.run(func() {
+	rt.life.Run(func() {
 		select {
 		case <-changed:
 			cancel()

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/sockstate"
@@ -41,7 +42,7 @@ func (a *lateAgent) hello() peerwire.Hello {
 
 func (a *lateAgent) pingState() (schema.Incarnation, byte) {
 	if len(a.delays) == 0 {
-		signal(a.hangs)
+		life.Signal(a.hangs)
 		<-a.ctx.Done()
 		return 0, 0
 	}

@@ -48,7 +48,7 @@ var hostTroubles = []struct {
 	}},
 	{"the clock of server", "run NTP", func(n, witness *Node) func() {
 		// All nodes of a simulation have one clock, so the witness gets further reports with a wrong time.
-		ctx, mend := context.WithCancel(witness.life.ctx)
+		ctx, mend := context.WithCancel(witness.life.Context())
 		go func() {
 			for ; ctx.Err() == nil; time.Sleep(time.Second) {
 				for _, l := range witness.router.allLinks() {

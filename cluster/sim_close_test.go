@@ -62,7 +62,7 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 			for range many {
 				r := &readChecker{
 					committed: func() (uint64, error) { <-down; return 0, nil },
-					verify:    n.router.leading.Load().reads.verify, run: n.life.run,
+					verify:    n.router.leading.Load().reads.verify, run: n.life.Run,
 				}
 				calls.Go(func() { _, _ = r.index(context.Background()) })
 			}

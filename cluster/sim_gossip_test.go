@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -51,7 +52,7 @@ func TestSimulatedShortLivedAgentsLeaveNothing(t *testing.T) {
 			_, err := h.Submit(t.Context(), schema.Release{Owner: "o", Locks: []string{"a"}})
 			nodetest.Must(t, err)
 			for _, link := range h.router.allLinks() {
-				signal(link.restOver) // the follower learns the incarnation from a ping
+				life.Signal(link.restOver) // the follower learns the incarnation from a ping
 			}
 			time.Sleep(10 * time.Millisecond)
 			h.kill()
@@ -115,7 +116,7 @@ func TestSimulatedServerServesAtItsNewAddress(t *testing.T) {
 	const next = "192.0.2.99"
 	restart := func(h *lanHost, advertise string, ips ...string) *lanHost {
 		h.kill()
-		h.life.stop() // no handover
+		h.life.Stop(ErrClosed) // no handover
 		<-h.closed
 		cfg := *h.cfg
 		cfg.Advertise, cfg.DataDir = advertise, h.lan.t.TempDir() // the old node may keep its files locked

@@ -202,8 +202,10 @@ type lanPort struct {
 }
 
 func (p *lanPort) PacketCh() <-chan *memberlist.Packet { return p.packets }
-func (p *lanPort) StreamCh() <-chan net.Conn           { return p.streams }
-func (p *lanPort) Shutdown() error                     { return p.ln.Close() }
+
+func (p *lanPort) StreamCh() <-chan net.Conn { return p.streams }
+
+func (p *lanPort) Shutdown() error { return p.ln.Close() }
 
 func (p *lanPort) FinalAdvertiseAddr(ip string, port int) (net.IP, int, error) {
 	return net.ParseIP(ip).To4(), port, nil

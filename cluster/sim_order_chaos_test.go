@@ -96,7 +96,7 @@ func (c *orderChaos) boot(id string, rng *rand.Rand) {
 		c.t.Fatal(err)
 	}
 	go func() {
-		for n.life.ctx.Err() == nil {
+		for n.life.Context().Err() == nil {
 			events, _ := n.Subscribe(1 << 12)
 			for e := range events {
 				if e.OfOrder() {

@@ -17,7 +17,7 @@ func (srv *server) watchDisk() {
 	defer t.Stop()
 	for {
 		select {
-		case <-srv.life.ctx.Done():
+		case <-srv.life.Context().Done():
 			return
 		case <-t.C:
 		}
@@ -59,7 +59,7 @@ func (srv *server) tryHandOver() {
 		return
 	}
 	// Use a new goroutine, so that watchDisk goes on measuring.
-	srv.life.run(func() {
+	srv.life.Run(func() {
 		defer srv.space.EndHandOver()
 		for _, s := range candidates {
 			if lead.lagOf(s.ID).Behind {

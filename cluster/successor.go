@@ -43,14 +43,14 @@ func (srv *server) yieldToSuccessor() {
 		lost = 0 // this server reaches a majority of its cluster, so they can elect a leader
 	}
 	if to := srv.roster.successor(lost); to != "" {
-		srv.life.leave(fmt.Errorf("%w: the restored or recovered cluster %s has replaced it. If the new cluster is only a test, stop it and start this server again. Otherwise move %s away, and let this server join the new cluster", ErrRemoved, to, srv.cfg.DataDir))
+		srv.life.Leave(fmt.Errorf("%w: the restored or recovered cluster %s has replaced it. If the new cluster is only a test, stop it and start this server again. Otherwise move %s away, and let this server join the new cluster", ErrRemoved, to, srv.cfg.DataDir))
 	}
 }
 
 // watchPredecessor stops a restored or recovered server if the cluster that it replaces still has
 // a leader. It checks only during the settle time, in which the new cluster grants nothing yet.
 func (srv *server) watchPredecessor() {
-	for ; srv.life.ctx.Err() == nil; _ = ctxtime.Sleep(srv.life.ctx, pingInterval/4) {
+	for ; srv.life.Context().Err() == nil; _ = ctxtime.Sleep(srv.life.Context(), pingInterval/4) {
 		var settling bool
 		srv.replica.View(func(m *fsm.Machine) { settling = m.Settled() != 0 })
 		if !settling {
@@ -58,7 +58,7 @@ func (srv *server) watchPredecessor() {
 		}
 		for _, m := range srv.roster.gossip.Foreign() {
 			if datadir.Succeeds(srv.self.clusterID(), m.Cluster) && srv.hasLeader(m.Addr) {
-				srv.life.leave(fmt.Errorf("%w: it is a restored or recovered copy, and the old cluster still works (server %s has a leader). To replace that cluster, stop its servers first; to test a backup, leave --join out", ErrRemoved, m.Name))
+				srv.life.Leave(fmt.Errorf("%w: it is a restored or recovered copy, and the old cluster still works (server %s has a leader). To replace that cluster, stop its servers first; to test a backup, leave --join out", ErrRemoved, m.Name))
 				return
 			}
 		}
@@ -68,7 +68,7 @@ func (srv *server) watchPredecessor() {
 // hasLeader reports whether the server at addr belongs to the replaced cluster and knows a leader.
 // That server refuses a connection from another cluster, but its refusal names its leader.
 func (srv *server) hasLeader(addr string) bool {
-	ctx, cancel := context.WithTimeout(srv.life.ctx, dialTimeout)
+	ctx, cancel := context.WithTimeout(srv.life.Context(), dialTimeout)
 	defer cancel()
 	conn, err := srv.cfg.dialPeer(ctx, addr, headerPeer)
 	if err != nil {

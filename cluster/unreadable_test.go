@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
@@ -26,7 +27,7 @@ func TestUnreadableCommandStaysOutOfTheLog(t *testing.T) {
 		lead.proposer.add(p, schema.Acquire{})
 	}
 	lead.proposer.mu.Unlock()
-	signal(lead.proposer.wake)
+	life.Signal(lead.proposer.wake)
 	got := []schema.Code{<-codes, <-codes, <-codes}
 	if want := []schema.Code{schema.Granted, schema.Refused, schema.Busy}; !slices.Equal(got, want) || n.Err() != nil {
 		t.Errorf("got %v and the node's error %v, want %v", got, n.Err(), want)
