@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/propose"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
@@ -48,7 +49,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskIndex: func(ctx context.Context, _ []byte) ([]byte, error) {
 			lead := srv.router.leading.Load()
 			if lead == nil {
-				return nil, errNotLeading
+				return nil, propose.ErrNotLeading
 			}
 			r, err := lead.readIndex(ctx)
 			return binary.AppendUvarint(binary.AppendUvarint(nil, r.index), uint64(r.now)), err
@@ -110,14 +111,14 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskOrders: inJSON(func(ctx context.Context, list []orders.Word) ([]orders.Word, error) {
 			lead := srv.router.leading.Load()
 			if lead == nil {
-				return nil, errNotLeading
+				return nil, propose.ErrNotLeading
 			}
 			return list, lead.orderStates(ctx, list)
 		}),
 		peerwire.AskAbsent: inJSON(func(context.Context, nothing) ([]string, error) {
 			lead := srv.router.leading.Load()
 			if lead == nil {
-				return nil, errNotLeading
+				return nil, propose.ErrNotLeading
 			}
 			return lead.absent(), nil
 		}),

@@ -29,7 +29,7 @@ func (lead *leaderTerm) findDeadlocks(ctx context.Context) {
 			took = time.Since(began)
 		})
 		if changed {
-			_, _ = lead.do(ctx, schema.FindDeadlocks{}) // after an error, the next round tries again
+			_, _ = lead.Do(ctx, schema.FindDeadlocks{}) // after an error, the next round tries again
 		} else {
 			searched = index
 		}

@@ -59,7 +59,7 @@ func (srv *server) settleForFormer(lead *leaderTerm) {
 	var may bool
 	srv.replica.View(func(m *fsm.Machine) { may = m.MaySettle() })
 	if may && len(srv.formerNodes()) > 0 {
-		lead.enqueue(schema.Proposal{Command: schema.Settle{}}, func(schema.Result, error) {}) // after an error, watchFormer tries again
+		lead.Enqueue(schema.Proposal{Command: schema.Settle{}}, func(schema.Result, error) {}) // after an error, watchFormer tries again
 	}
 }
 

@@ -49,7 +49,7 @@ func (lead *leaderTerm) heardDeath(gone schema.ProcessGone) {
 		gone.Fences = slices.DeleteFunc(gone.Fences, func(f schema.Fence) bool { return liveness.AwaitsSync(m.Hold(f)) })
 	})
 	if lead.isNews(gone) {
-		lead.enqueue(schema.Proposal{Command: gone}, func(schema.Result, error) {})
+		lead.Enqueue(schema.Proposal{Command: gone}, func(schema.Result, error) {})
 	}
 }
 

@@ -40,7 +40,7 @@ func (srv *server) answerQuestion(ctx context.Context, payload []byte) ([]byte, 
 		return nil, err
 	}
 	if lead := srv.router.leading.Load(); lead != nil && q.Stale {
-		now = lead.now()
+		now = lead.Now()
 	}
 	var r *question.Reading
 	err = srv.bulk.hosts.Do(ctx, func() { r = srv.read(now, q) })

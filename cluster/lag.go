@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/propose"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -89,7 +90,7 @@ func (lead *leaderTerm) passGuard(ctx context.Context, check guard) error {
 	wanted := lead.raft.LastIndex() + 1
 	for {
 		if lead.server.router.leading.Load() != lead {
-			return errNotLeading
+			return propose.ErrNotLeading
 		}
 		for id, state := range states {
 			state.behind = !lead.hasWritten(id, wanted)
@@ -109,7 +110,7 @@ func (lead *leaderTerm) passGuard(ctx context.Context, check guard) error {
 
 // guardReply is the answer to a command for which passGuard has returned err.
 func guardReply(err error) adminReply {
-	if errors.Is(err, errNotLeading) {
+	if errors.Is(err, propose.ErrNotLeading) {
 		return adminReply{AskNext: err.Error()}
 	}
 	return adminReply{Refused: err.Error()}

@@ -162,3 +162,10 @@ func TestSimulatedResetByADyingLeader(t *testing.T) {
 		}
 	})
 }
+
+func TestQuestionBeyondTheLimitOfAFrameIsNotSent(t *testing.T) {
+	_, err := new(link).ask(t.Context(), peerwire.AskStatus, make([]byte, maxPeerRequest))
+	if err == nil || !strings.Contains(err.Error(), "too many for a message") {
+		t.Errorf("got %v, want the limit", err)
+	}
+}

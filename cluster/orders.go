@@ -116,7 +116,7 @@ func (lead *leaderTerm) endSilentOrders(ctx context.Context) {
 	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
 	for _, c := range lead.askers.Silent(open, 2*lead.cfg.OrderGrace) {
 		lead.log.Warn("a node no longer asks for the state of its order: ending the order", "order", c.Order, "node", c.By)
-		if _, err := lead.do(ctx, c); err != nil {
+		if _, err := lead.Do(ctx, c); err != nil {
 			return // the term is ending
 		}
 	}

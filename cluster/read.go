@@ -176,7 +176,7 @@ func readIndexOf(ctx context.Context, l *link) (readIndex, error) {
 // the call. After the index is read, a quorum has to confirm that this node still leads.
 func (lead *leaderTerm) readIndex(ctx context.Context) (readIndex, error) {
 	index, err := lead.reads.index(ctx)
-	return readIndex{index: index, now: lead.now()}, err
+	return readIndex{index: index, now: lead.Now()}, err
 }
 
 // The first rounds of verifyLeader may only collect answers to earlier heartbeats. Later rounds follow a pause.

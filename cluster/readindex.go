@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/cluster/internal/propose"
 )
 
 // lastCommand returns the index of the last committed entry with commands for the lock table. It
@@ -76,7 +78,7 @@ func (r *readChecker) serve() {
 		var got confirmedIndex
 		got.index, got.err = r.committed()
 		if err := r.verify(); err != nil {
-			got.err = fmt.Errorf("%w: %w", errNotLeading, err)
+			got.err = fmt.Errorf("%w: %w", propose.ErrNotLeading, err)
 		}
 		for _, ch := range batch {
 			ch <- got

@@ -47,7 +47,7 @@ type ownTerm struct {
 
 // Send implements pending.Route.
 func (r *ownTerm) Send(p schema.Proposal) {
-	r.term.enqueue(p, func(res schema.Result, err error) {
+	r.term.Enqueue(p, func(res schema.Result, err error) {
 		if err != nil {
 			r.pending.Bounce(r)
 			return

@@ -341,7 +341,7 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 		time.Sleep(5 * time.Second) // until all have joined
 		for _, n := range s.nodes {
 			old := n.pending.Incarnation()
-			if _, err := leader.router.leading.Load().do(context.Background(), schema.NodeGone{Node: old}); err != nil {
+			if _, err := leader.router.leading.Load().Do(context.Background(), schema.NodeGone{Node: old}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(5 * time.Second)

@@ -35,7 +35,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 			s.configure = simAgent
 			n := s.start("agent")
 			time.Sleep(restInterval + 2*time.Second) // just after a ping, so the next one is far away
-			if _, err := s.leader().router.leading.Load().do(s.t.Context(), schema.NodeGone{Node: n.pending.Incarnation()}); err != nil {
+			if _, err := s.leader().router.leading.Load().Do(s.t.Context(), schema.NodeGone{Node: n.pending.Incarnation()}); err != nil {
 				s.t.Fatal(err)
 			}
 			return n

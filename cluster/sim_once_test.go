@@ -80,19 +80,6 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 	}
 }
 
-// A request may stay in the leader's queue for seconds, for example if the disk stalls.
-func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		term := newProposer(nil, 1, 0)
-		term.enqueue(schema.Proposal{Command: schema.Acquire{Locks: []string{"a"}, Extras: schema.Extras{Once: 1, Age: 7}}}, nil)
-		time.Sleep(3 * time.Second)
-		e, err := schema.DecodeEntry(term.entry(term.take(nil)))
-		if must(t, err); e.Proposals[0].Command.(schema.Acquire).Age != 3007 {
-			t.Errorf("got %+v, want an age of 3007 ms", e)
-		}
-	})
-}
-
 // runOnce does what lockersh --once does. If its node dies, it asks another one.
 func (c *chaos) runOnce(host string, rng *rand.Rand, window time.Duration, job func()) {
 	a := schema.Acquire{Owner: fmt.Sprint(host, "_", rng.Uint32()), ID: schema.RequestID{1}, Locks: []string{"nightly"}, Block: true}

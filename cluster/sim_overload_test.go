@@ -29,7 +29,7 @@ type narrowLog struct{ raft.LogStore }
 
 func (l narrowLog) StoreLogs(entries []*raft.Log) error {
 	for _, e := range entries {
-		time.Sleep(time.Duration(len(e.Data)) * 600 * time.Millisecond / maxEntry)
+		time.Sleep(time.Duration(len(e.Data)) * 600 * time.Millisecond / (schema.MaxEntry - schema.MaxCommand))
 	}
 	return l.LogStore.StoreLogs(entries)
 }

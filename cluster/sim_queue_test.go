@@ -19,7 +19,7 @@ func TestSimulatedAgesIncludeIdleTimeAndOutages(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		take := func(owner string) { // for no node, so that the waiter outlives all of them
-			_, err := c.leader().router.leading.Load().do(t.Context(), schema.Acquire{Owner: owner, Locks: []string{"x"}, Block: true})
+			_, err := c.leader().router.leading.Load().Do(t.Context(), schema.Acquire{Owner: owner, Locks: []string{"x"}, Block: true})
 			must(t, err)
 		}
 		take("holder")

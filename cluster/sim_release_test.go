@@ -48,7 +48,7 @@ func TestSimulatedReleaseOfUnknownEffect(t *testing.T) {
 						// sequence number that n.Submit will use below.
 						state := n.pending.State()
 						p := schema.Proposal{Ask: state.Next, Floor: state.Floor, Command: release}
-						leader.router.leading.Load().enqueue(p, func(schema.Result, error) {})
+						leader.router.leading.Load().Enqueue(p, func(schema.Result, error) {})
 					}
 					s.net.Isolate(n.Name() + ":1")
 					type answer struct {

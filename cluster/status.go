@@ -104,7 +104,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 	}
 	s.DiskWriteMS = srv.diskWrites.Value().Seconds() * 1000
 	if lead := srv.router.leading.Load(); lead != nil {
-		s.CommitMS = lead.commits.Value().Seconds() * 1000
+		s.CommitMS = lead.CommitTime().Seconds() * 1000
 	}
 
 	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()

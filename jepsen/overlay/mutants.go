@@ -181,7 +181,7 @@ func (l *Watch) dieEarly(key pidprobe.Process) { time.AfterFunc(200*time.Millise
 		Name: "wall-clock", About: "hold limits use the wall clock",
 		Check: "no hold is lost",
 		Patches: []Patch{
-			{"cluster/termclock.go", "at.Sub(c.from)", "at.Round(0).Sub(c.from.Round(0))"},
+			{"cluster/internal/propose/clock.go", "at.Sub(c.from)", "at.Round(0).Sub(c.from.Round(0))"},
 		},
 		// The fault shows if the leader's clock is set forward while a lock is held. When the
 		// clock is set back again, the table's time stands still, because it never goes back. No

@@ -1,4 +1,4 @@
-package cluster
+package propose
 
 import (
 	"errors"
@@ -6,7 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -47,7 +52,7 @@ func TestBatchesAreBounded(t *testing.T) {
 	}
 	for name, mix := range mixes {
 		t.Run(name, func(t *testing.T) {
-			lead := newProposer(nil, 1, 0)
+			lead := New(lenient(), 0)
 			all := 10_000
 			if name != "small" && name != "usual" {
 				all = 300
@@ -56,7 +61,7 @@ func TestBatchesAreBounded(t *testing.T) {
 				return schema.Proposal{Ask: schema.Ask{Node: ^schema.Incarnation(0), Seq: seq}, Floor: ^uint64(0), Command: mix[int(seq-1)%len(mix)]}
 			}
 			for i := range all {
-				lead.enqueue(numbered(uint64(i+1)), func(schema.Result, error) {})
+				lead.Enqueue(numbered(uint64(i+1)), func(schema.Result, error) {})
 			}
 			next := uint64(1)
 			for {
@@ -96,31 +101,31 @@ func TestBatchesAreBounded(t *testing.T) {
 // TestEndedTermRejectsItsCommands ends a leader's term while a command is queued, and queues
 // another one afterwards.
 func TestEndedTermRejectsItsCommands(t *testing.T) {
-	lead := newProposer(nil, 1, 0)
+	lead := New(lenient(), 0)
 	answers := make(chan error, 2)
 	done := func(_ schema.Result, err error) { answers <- err }
-	lead.enqueue(schema.Proposal{Command: schema.Tick{}}, done)
+	lead.Enqueue(schema.Proposal{Command: schema.Tick{}}, done)
 	lead.close()
-	lead.enqueue(schema.Proposal{Command: schema.Tick{}}, done)
+	lead.Enqueue(schema.Proposal{Command: schema.Tick{}}, done)
 	for range 2 {
-		if err := <-answers; !errors.Is(err, errNotLeading) {
-			t.Errorf("got %v, want %v", err, errNotLeading)
+		if err := <-answers; !errors.Is(err, ErrNotLeading) {
+			t.Errorf("got %v, want %v", err, ErrNotLeading)
 		}
 	}
 }
 
 // A release that passed the mark could give its lock to a waiter of the disconnected node.
 func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
-	lead := newProposer(nil, 1, 0)
+	lead := New(lenient(), 0)
 	hangUp := schema.HangUp{Ask: schema.Ask{Node: 1, Seq: 1}, Grace: 1000} // the renewal must still undo it
 
 	for range 2 { // the second round shows that the mark is forgotten
 		var order []int
 		for range maxBatch {
-			lead.enqueue(schema.Proposal{Command: schema.Tick{}}, func(schema.Result, error) {})
+			lead.Enqueue(schema.Proposal{Command: schema.Tick{}}, func(schema.Result, error) {})
 		}
 		for i, c := range []schema.Command{schema.Tick{}, schema.Release{Fence: 1}, schema.NodesAway{Nodes: []schema.Incarnation{1}}, schema.Release{Fence: 2}, hangUp, schema.Renew{Owner: "amy", Fence: 3}} {
-			lead.enqueue(schema.Proposal{Command: c}, func(schema.Result, error) { order = append(order, i) })
+			lead.Enqueue(schema.Proposal{Command: c}, func(schema.Result, error) { order = append(order, i) })
 		}
 		for lead.queue.Len() > 0 {
 			for _, p := range lead.take(nil) {
@@ -131,4 +136,78 @@ func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
 			t.Errorf("got the order %v, want %v", order, want)
 		}
 	}
+}
+
+// lenient returns a configuration that accepts every command, and has no log.
+func lenient() Config {
+	return Config{
+		WallClock: time.Now,
+		Refuse:    func(schema.Command) (string, bool) { return "", false },
+		Prepare:   func([]byte) error { return nil },
+		Answered:  func([]schema.Result) {},
+	}
+}
+
+// applied is the future of an entry that is applied already.
+type applied struct {
+	raft.ApplyFuture
+	response any
+}
+
+func (applied) Error() error    { return nil }
+func (a applied) Response() any { return a.response }
+
+// withTable returns a configuration whose log applies each entry to a replica, after the given delay.
+func withTable(t *testing.T, delay time.Duration) Config {
+	table := replica.New(replica.Hooks{
+		Applied: func(schema.Outcome, int) {},
+		Halt:    func(err error) { t.Errorf("the server stops: %v", err) },
+	})
+	cfg := lenient()
+	cfg.Prepare = table.Prepare
+	cfg.Apply = func(entry []byte, _ time.Duration) raft.ApplyFuture {
+		time.Sleep(delay)
+		return applied{response: table.Apply(&raft.Log{Index: table.AppliedIndex() + 1, Data: entry})}
+	}
+	return cfg
+}
+
+func TestUnreadableCommandStaysOutOfTheLog(t *testing.T) {
+	lead := New(withTable(t, 0), 0)
+	var got []schema.Code
+	for _, owner := range []string{"ann", strings.Repeat("x", schema.MaxOwner+1), "bob"} {
+		encoded := schema.AppendProposal(nil, schema.Proposal{Command: schema.Acquire{Owner: owner, Locks: []string{"a"}}})
+		lead.add(proposal{encoded: encoded, done: func(r schema.Result, _ error) { got = append(got, r.Code) }}, schema.Acquire{})
+	}
+	lead.commit(lead.take(nil))
+	if want := []schema.Code{schema.Granted, schema.Refused, schema.Busy}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestClockLeavesOutAStalledCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lead := New(withTable(t, time.Minute), 500)
+		time.Sleep(time.Hour)
+		lead.StartClock()
+		go lead.Run(t.Context())
+		_, err := lead.Do(t.Context(), schema.Tick{})
+		time.Sleep(time.Second)
+		if got, want := lead.Now(), 1500+schema.Millis(stallTime.Milliseconds()); got != want || err != nil {
+			t.Errorf("got the time %d and the error %v, want %d", got, err, want)
+		}
+	})
+}
+
+// A request may stay in the leader's queue for seconds, for example if the disk stalls.
+func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		term := New(lenient(), 0)
+		term.Enqueue(schema.Proposal{Command: schema.Acquire{Locks: []string{"a"}, Extras: schema.Extras{Once: 1, Age: 7}}}, nil)
+		time.Sleep(3 * time.Second)
+		e, err := schema.DecodeEntry(term.entry(term.take(nil)))
+		if err != nil || e.Proposals[0].Command.(schema.Acquire).Age != 3007 {
+			t.Errorf("got %+v, %v; want an age of 3007 ms", e, err)
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package cluster
+package propose
 
 import (
 	"sync"
@@ -22,8 +22,8 @@ type termClock struct {
 	stalled  time.Duration // what earlier commits have left out
 }
 
-// now returns the replicated time. It never goes back, and never runs faster than this leader's clock.
-func (c *termClock) now() schema.Millis {
+// Now returns the replicated time. It never goes back, and never runs faster than this leader's clock.
+func (c *termClock) Now() schema.Millis {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := time.Now()
@@ -45,3 +45,15 @@ func (c *termClock) endCommit() {
 	c.stalled += max(time.Since(c.stallsAt), 0)
 	c.stallsAt = time.Time{}
 }
+
+// Base returns the table's time at the start of the term.
+func (c *termClock) Base() schema.Millis { return c.base }
+
+// AdvanceBase adds a millisecond, which must really have passed. Call it only before StartClock.
+func (c *termClock) AdvanceBase() { c.base++ }
+
+// StartClock lets the replicated time run from now on. Call it before any other goroutine uses the proposer.
+func (c *termClock) StartClock() { c.from = time.Now() }
+
+// ClockStarted returns the time of the call of StartClock.
+func (c *termClock) ClockStarted() time.Time { return c.from }
