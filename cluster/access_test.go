@@ -120,8 +120,8 @@ func (k *keyedNode) greetAs(dial access.DialFunc, agent bool, method byte) error
 		return err
 	}
 	defer conn.Close()
-	out := transport.AppendFrame([]byte{headerPeer}, peerwire.FrameHello, mustJSON(peerwire.Hello{Protocol: peerwire.Version, ID: "stranger", Agent: agent, Format: 99}))
-	out = transport.AppendFrame(out, peerwire.FrameAsk, append([]byte{1, method}, mustJSON(peerwire.Invitation{Cluster: k.self.clusterID(), Expect: 1})...))
+	out := transport.AppendFrame([]byte{headerPeer}, peerwire.FrameHello, peerwire.MustJSON(peerwire.Hello{Protocol: peerwire.Version, ID: "stranger", Agent: agent, Format: 99}))
+	out = transport.AppendFrame(out, peerwire.FrameAsk, append([]byte{1, method}, peerwire.MustJSON(peerwire.Invitation{Cluster: k.self.clusterID(), Expect: 1})...))
 	if _, err := conn.Write(out); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func TestNodeDoesNotFallBackToPlaintext(t *testing.T) {
 func (k *keyedNode) gossipAs(m gossip.Member, secret []byte) error {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name, conf.BindAddr, conf.BindPort, conf.SecretKey, conf.LogOutput = m.ID, "127.0.0.1", 0, secret, io.Discard
-	conf.Delegate = fixedMeta{meta: mustJSON(m)}
+	conf.Delegate = fixedMeta{meta: peerwire.MustJSON(m)}
 	list, err := memberlist.Create(conf)
 	if err != nil {
 		k.t.Fatal(err)

@@ -19,7 +19,7 @@ func TestSimulatedLimitedAgentSendsUsersToAServer(t *testing.T) {
 			s := newOrderSimWith(t, 1, 1, func(c *Config) { c.Access.LimitAgents = limits && !c.Agent })
 			defer s.close()
 			agent := s.nodes["agent1"]
-			s.until("the server's report", func() bool { return agent.router.allLinks()[0].reports.Any() })
+			s.until("the server's report", func() bool { return agent.router.allLinks()[0].Reports.Any() })
 			for n, want := range map[*Node]bool{agent: limits, s.leader(): false} {
 				server, w := NewHTTPServer(n, n.log), httptest.NewRecorder()
 				r := httptest.NewRequest(http.MethodPost, "http://localhost/v1/pause", strings.NewReader(`{"scope":"host","name":"w2"}`))

@@ -2,23 +2,16 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/transport"
 )
-
-// neighbourWait is how long a node waits for the answer when it asks another node about
-// anchors.
-const neighbourWait = time.Second
 
 var (
 	errOtherHost   = transport.Faultf(transport.WordElsewhere, "the process does not run on this node's host")
@@ -53,7 +46,7 @@ func (n *Node) unanchored(ctx context.Context, fences []schema.Fence) ([]schema.
 	}
 	anchored := n.liveness.Anchored(fences)
 	for _, l := range n.neighbours() {
-		anchored = append(anchored, l.askAnchored(ctx, fences)...)
+		anchored = append(anchored, l.AskAnchored(ctx, fences)...)
 	}
 	list, err := n.role.anchoredAtAgents(ctx, fences)
 	if err != nil {
@@ -65,8 +58,8 @@ func (n *Node) unanchored(ctx context.Context, fences []schema.Fence) ([]schema.
 
 func (srv *server) anchoredAtAgents(ctx context.Context, fences []schema.Fence) ([]schema.Fence, error) {
 	anchored := srv.anchoredByTies(ctx, fences)
-	for _, p := range srv.peers.agents(liveness.KeyOf(schema.Process{Boot: srv.liveness.Place().Boot})) {
-		anchored = append(anchored, p.askAnchored(ctx, fences)...)
+	for _, p := range srv.peers.Agents(liveness.KeyOf(schema.Process{Boot: srv.liveness.Place().Boot})) {
+		anchored = append(anchored, p.AskAnchored(ctx, fences)...)
 	}
 	return anchored, nil
 }
@@ -86,9 +79,9 @@ func (srv *server) anchored(ctx context.Context, fences []schema.Fence) ([]schem
 		}
 	})
 	for key := range keys {
-		if list := srv.peers.agents(key); len(list) > 1 {
+		if list := srv.peers.Agents(key); len(list) > 1 {
 			for _, p := range list {
-				anchored = append(anchored, p.askAnchored(ctx, fences)...)
+				anchored = append(anchored, p.AskAnchored(ctx, fences)...)
 			}
 		}
 	}
@@ -97,49 +90,12 @@ func (srv *server) anchored(ctx context.Context, fences []schema.Fence) ([]schem
 
 // neighbours returns the connected servers that also watch the processes of this host. If this
 // host has only one node, there are none.
-func (n *Node) neighbours() (list []*link) {
+func (n *Node) neighbours() (list []*uplink.Link) {
 	own := ident.ParseBoot(n.liveness.Place().Boot)
 	for _, l := range n.router.allLinks() {
-		if own.SameKernel(ident.ParseBoot(l.watchedBoot())) && l.up() {
+		if own.SameKernel(ident.ParseBoot(l.WatchedBoot())) && l.Up() {
 			list = append(list, l)
 		}
-	}
-	return list
-}
-
-// askAnchored asks another server of this host which of the fences have an anchor there. If that
-// server does not answer in time, all of the fences count as anchored. If it is disconnected, it
-// counts as dead, and its anchors as closed.
-//
-// No release answers this question with an error, so the only other error is errLinkDown.
-// server.anchored must never fail either: the asking node would free holds whose anchors are open.
-func (l *link) askAnchored(ctx context.Context, fences []schema.Fence) (list []schema.Fence) {
-	ctx, cancel := context.WithTimeout(ctx, neighbourWait)
-	defer cancel()
-	b, err := l.ask(ctx, peerwire.AskAnchors, mustJSON(fences))
-	switch {
-	case ctx.Err() != nil:
-		return fences
-	case err == nil:
-		err = json.Unmarshal(b, &list)
-	}
-	if err != nil {
-		l.log("cannot learn which holds have an anchor at another node of this host", "error", err)
-		return nil
-	}
-	return list
-}
-
-// askAnchored asks an agent which of the fences have an anchor there. It works like
-// link.askAnchored, but uses the connection that the agent has opened to this server.
-func (p *peer) askAnchored(ctx context.Context, fences []schema.Fence) []schema.Fence {
-	b, err := p.query(ctx, peerwire.FrameAnchorQuery, fences, neighbourWait)
-	if errors.Is(err, errLinkDown) {
-		return nil
-	}
-	list, err := decoded[[]schema.Fence](b, err)
-	if err != nil {
-		return fences
 	}
 	return list
 }

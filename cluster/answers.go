@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/agentfeed"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peers"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/propose"
@@ -39,7 +40,7 @@ func inJSON[Q, A any](f func(context.Context, Q) (A, error)) answerer {
 		if _, bare := any(a).(nothing); bare || err != nil {
 			return nil, err
 		}
-		return mustJSON(a), nil
+		return peerwire.MustJSON(a), nil
 	}
 }
 
@@ -57,7 +58,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskTable:    srv.answerTable,
 		peerwire.AskQuestion: srv.answerQuestion,
 		peerwire.AskStatus: func(ctx context.Context, payload []byte) ([]byte, error) {
-			q, err := decoded[peerwire.StatusQuery](payload, nil)
+			q, err := peerwire.Decoded[peerwire.StatusQuery](payload, nil)
 			if err != nil {
 				return nil, err
 			}
@@ -105,7 +106,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 			return srv.asLeader(ctx, func(lead *leaderTerm) adminReply { return lead.removeServer(ctx, q) }), nil
 		}),
 		peerwire.AskConfirm: inJSON(srv.answerConfirm),
-		peerwire.AskGoodbye: inJSON(srv.peers.heardGoodbye),
+		peerwire.AskGoodbye: inJSON(func(_ context.Context, id string) (nothing, error) { srv.peers.HeardGoodbye(id); return nothing{}, nil }),
 		peerwire.AskMembers: inJSON(func(ctx context.Context, _ nothing) ([]api.Member, error) { return n.Members(ctx) }),
 
 		peerwire.AskOrders: inJSON(func(ctx context.Context, list []orders.Word) ([]orders.Word, error) {
@@ -140,23 +141,29 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 }
 
 // mayAsk returns an error if the other node's role does not allow it to call this method.
-func (srv *server) mayAsk(p *peer, method byte, payload []byte) error {
+func (srv *server) mayAsk(p *peers.Peer, method byte, payload []byte) error {
 	if method == peerwire.AskInvite {
-		return srv.access.MustBeServer(p.conn, "create a cluster")
+		return srv.access.MustBeServer(p.Conn, "create a cluster")
 	}
 	action := forbiddenQuestion(method, payload)
 	if action != "" && srv.limits(p) {
-		return srv.access.RefuseAgent(p.conn, action)
+		return srv.access.RefuseAgent(p.Conn, action)
 	}
 	return nil
 }
 
-// asked answers in a new goroutine: the answer may wait for the log, and must not delay later frames.
-func (srv *server) asked(p *peer, id uint64, method byte, payload []byte) {
-	srv.life.Run(func() { srv.answer(p, id, method, payload) })
+// Asked answers in a new goroutine: the answer may wait for the log, and must not delay later frames.
+func (srv *server) Asked(p *peers.Peer, id uint64, method byte, payload []byte) {
+	srv.life.Run(func() {
+		reply := srv.answer(p, id, method, payload)
+		if reply != nil {
+			p.Send(peerwire.FrameReply, reply)
+		}
+	})
 }
 
-func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
+// answer returns the payload of the reply, or nil.
+func (srv *server) answer(p *peers.Peer, id uint64, method byte, payload []byte) []byte {
 	ctx, cancel := context.WithTimeout(srv.life.Context(), srv.cfg.NoLeaderGrace)
 	defer cancel()
 	b, err := []byte(nil), fmt.Errorf("node %s runs an older release that does not know the request %q: upgrade that node", srv.cfg.Name, method)
@@ -169,7 +176,7 @@ func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
 	if srv.life.Context().Err() != nil {
 		// This node is stopping, so send nothing. The asking node would treat an error as final,
 		// instead of retrying with the next leader.
-		return
+		return nil
 	}
 	if err == nil {
 		err = peerwire.CheckSize(b, peerwire.MaxFrame)
@@ -178,15 +185,5 @@ func (srv *server) answer(p *peer, id uint64, method byte, payload []byte) {
 	if err != nil {
 		status, b = peerwire.ReplyError, []byte(err.Error())
 	}
-	p.out.Send(peerwire.FrameReply, append(append(binary.AppendUvarint(nil, id), status), b...))
-}
-
-// mustJSON encodes a message of the peer protocol. It panics on an error, which these types never
-// cause.
-func mustJSON(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(fmt.Sprintf("encode %T: %v", v, err))
-	}
-	return b
+	return append(append(binary.AppendUvarint(nil, id), status), b...)
 }

@@ -2,12 +2,11 @@ package cluster
 
 import (
 	"context"
-	"io"
-	"net"
 	"testing"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peers"
 )
 
 // TestStoppingNodeDoesNotAnswer checks that a node sends no answer if it stops while it handles
@@ -23,13 +22,8 @@ func TestStoppingNodeDoesNotAnswer(t *testing.T) {
 			}
 			return nil, clientport.ErrClosed
 		}}
-		here, there := net.Pipe()
-		p := newPeer(srv, srv.peers, here)
-		srv.answer(p, 1, 'x', nil)
-		p.out.Close()
-		go func() { p.out.Run(); here.Close() }()
-		if b, err := io.ReadAll(there); err != nil || len(b) > 0 == stops {
-			t.Errorf("the node stops: %v; got the answer %q, %v", stops, b, err)
+		if b := srv.answer(new(peers.Peer), 1, 'x', nil); len(b) > 0 == stops {
+			t.Errorf("the node stops: %v; got the answer %q", stops, b)
 		}
 	}
 }

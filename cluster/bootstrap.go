@@ -77,7 +77,7 @@ func (srv *server) tryBootstrap(servers []gossip.Member) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(srv.life.Context(), dialTimeout)
+	ctx, cancel := context.WithTimeout(srv.life.Context(), peerwire.DialTimeout)
 	defer cancel()
 	for _, s := range servers {
 		if s.ID == srv.self.id {
@@ -87,7 +87,7 @@ func (srv *server) tryBootstrap(servers []gossip.Member) error {
 		if l == nil {
 			return fmt.Errorf("%s is not connected yet", s.Name)
 		}
-		if _, err := l.ask(ctx, peerwire.AskInvite, mustJSON(peerwire.Invitation{Cluster: cluster, Expect: srv.cfg.BootstrapExpect})); err != nil {
+		if _, err := l.Ask(ctx, peerwire.AskInvite, peerwire.MustJSON(peerwire.Invitation{Cluster: cluster, Expect: srv.cfg.BootstrapExpect})); err != nil {
 			return fmt.Errorf("invite %s: %w", s.Name, err)
 		}
 	}

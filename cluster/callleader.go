@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 )
 
 // callLeader runs the function call until it succeeds. If this node leads, call gets the node's present
@@ -18,7 +18,7 @@ import (
 // A finalError or peerwire.ErrGarbage (an undecodable answer) is returned immediately. After any other
 // error, callLeader retries as soon as the route to the leader changes, or after pending.ResendPause on the same route.
 // If there has been no leader for longer than Config.NoLeaderGrace, it gives up with errNoLeader.
-func (rt *router) callLeader(ctx context.Context, call func(own *leaderTerm, other *link) error) error {
+func (rt *router) callLeader(ctx context.Context, call func(own *leaderTerm, other *uplink.Link) error) error {
 	for {
 		changed := rt.leaderChanged()
 		var err error = errNoLeader
@@ -41,10 +41,10 @@ func (rt *router) callLeader(ctx context.Context, call func(own *leaderTerm, oth
 // finalError is an error that callLeader returns at once: another leader would answer the same.
 type finalError struct{ error }
 
-// finalIfAnswered marks err as final if it is the other node's answer (a remoteError), so that
+// finalIfAnswered marks err as final if it is the other node's answer (a uplink.RemoteError), so that
 // callLeader retries only if no answer came.
 func finalIfAnswered(err error) error {
-	var remote remoteError
+	var remote uplink.RemoteError
 	if errors.As(err, &remote) {
 		return finalError{err}
 	}
@@ -75,17 +75,9 @@ func (rt *router) awaitLeader(ctx context.Context, changed <-chan struct{}, err 
 
 // askServer sends an agent's question to the leader's node and returns the answer.
 func (rt *router) askServer(ctx context.Context, method byte, payload []byte) (answer []byte, err error) {
-	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
-		answer, err = leader.ask(ctx, method, payload)
+	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *uplink.Link) (err error) {
+		answer, err = leader.Ask(ctx, method, payload)
 		return finalIfAnswered(err)
 	})
-	return answer, err
-}
-
-// decoded decodes a JSON answer, unless err is set. Use it as decoded[T](l.ask(...)).
-func decoded[A any](b []byte, err error) (answer A, _ error) {
-	if err == nil && json.Unmarshal(b, &answer) != nil {
-		err = peerwire.ErrGarbage
-	}
 	return answer, err
 }

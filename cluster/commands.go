@@ -2,14 +2,9 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -24,38 +19,9 @@ const commandWait = 300 * time.Millisecond
 func (n *Node) Commands(ctx context.Context, list []schema.Process) []string {
 	lines := n.ownCommands(list)
 	if n.server != nil {
-		n.server.peers.askCommands(ctx, list, lines)
+		n.server.peers.AskCommands(ctx, list, lines, commandWait)
 	}
 	return lines
-}
-
-// askCommands fills in the empty lines. It asks a connected node on the host of each process in list.
-func (ps *peers) askCommands(ctx context.Context, list []schema.Process, lines []string) {
-	hosts := make(map[*peer][]int)
-	ps.mu.Lock()
-	for i, q := range list {
-		watchers := ps.byPlace[liveness.KeyOf(q)]
-		if at := slices.IndexFunc(watchers, func(p *peer) bool { return p.hello.Place.Counts(q) }); at >= 0 && lines[i] == "" {
-			hosts[watchers[at]] = append(hosts[watchers[at]], i)
-		}
-	}
-	ps.mu.Unlock()
-	var asked sync.WaitGroup
-	for p, indexes := range hosts {
-		asked.Go(func() {
-			var query []schema.Process
-			for _, i := range indexes {
-				query = append(query, list[i])
-			}
-			var got []string
-			if b, _ := p.query(ctx, peerwire.FrameCommandQuery, query, commandWait); json.Unmarshal(b, &got) == nil && len(got) == len(query) {
-				for k, i := range indexes {
-					lines[i] = got[k]
-				}
-			}
-		})
-	}
-	asked.Wait()
 }
 
 // ownCommands returns the command lines of the processes on this host.

@@ -218,7 +218,7 @@ type Config struct {
 	Logger hclog.Logger
 
 	wallClock func() time.Time // tests give each node its own
-	dialSoon  access.DialFunc  // like Dial, but gives up on a silent host after dialTimeout
+	dialSoon  access.DialFunc  // like Dial, but gives up on a silent host after peerwire.DialTimeout
 }
 
 // The values of Config.LogStore.

@@ -39,7 +39,7 @@ func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 		}
 	}
 	if n.server == nil {
-		_, err := n.router.askServer(ctx, peerwire.AskDead, mustJSON(p))
+		_, err := n.router.askServer(ctx, peerwire.AskDead, peerwire.MustJSON(p))
 		return err
 	}
 	watched := own && n.liveness.Watching()
@@ -123,6 +123,6 @@ func (rt *router) forwardDeath(ctx context.Context, m gossip.Member, p schema.Pr
 	if l == nil {
 		return fmt.Errorf("cannot check whether process %d has ended: node %s on its host is an agent, or disconnected", p.PID, m.Name)
 	}
-	_, err := l.ask(ctx, peerwire.AskDead, mustJSON(p))
+	_, err := l.Ask(ctx, peerwire.AskDead, peerwire.MustJSON(p))
 	return err
 }

@@ -21,7 +21,7 @@ const candidateGap = 150 * time.Millisecond
 // To start an election, a voter sends itself TimeoutNow, the message with which a leader hands
 // over. If the leader is alive after all, this costs only an election.
 func (srv *server) serverDied(id string) {
-	srv.peers.signalChange() // a leader that waits for this server to reconnect can stop waiting
+	srv.peers.SignalChange() // a leader that waits for this server to reconnect can stop waiting
 
 	// Raft may already have forgotten the leader, because another voter noticed the death first and
 	// asked for votes. That voter may lose, so this node must still become a candidate.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
@@ -30,7 +31,7 @@ func (srv *server) isFormer(cluster string) bool {
 // noteCaller is called for a node that is refused because it belongs to another cluster.
 func (srv *server) noteCaller(cluster, name string) {
 	if srv.isFormer(cluster) {
-		srv.callers.note(transport.Excerpt(name), "", callerMemory)
+		srv.callers.note(transport.Excerpt(name), "", peerwire.CallerMemory)
 		srv.settleForFormer(srv.router.leading.Load())
 	}
 }
@@ -84,7 +85,7 @@ func (n *Node) strangers() (names []string) {
 		}
 	}
 	for _, l := range n.router.allLinks() {
-		w := l.refusedBy()
+		w := l.RefusedBy()
 		add(w.Cluster, w.Name)
 	}
 	if n.roster.gossip != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -58,16 +59,13 @@ func TestSimulatedNewClusterWaitsForTheJobsOfAFormerOne(t *testing.T) {
 
 // The gossip of a server that has formed its cluster alone may lack the cluster's id.
 func TestSimulatedAgentKnowsTheClusterOfItsFirstGrant(t *testing.T) {
-	for lasts := time.Duration(0); lasts < 2*pingInterval; lasts += pingInterval / 4 {
+	for lasts := time.Duration(0); lasts < 2*peerwire.PingInterval; lasts += peerwire.PingInterval / 4 {
 		inLAN(t, 1, func(t *testing.T, l *lan) {
 			agent := l.agent("w1")
 			agent.try("db")
 			time.Sleep(lasts)
 			l.all[0].kill()
-			link := agent.router.link(l.all[0].self.id)
-			link.mu.Lock()
-			_ = link.conn.Close() // as the kernel does for a process that is killed
-			link.mu.Unlock()
+			agent.router.link(l.all[0].self.id).Disconnect() // as the kernel does for a process that is killed
 			time.Sleep(time.Second)
 			s := l.start(Config{Name: "s1", Advertise: "s1", DataDir: t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: 1}, "192.0.2.1")
 			s.awaitReady()

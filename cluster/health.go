@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/health"
+	"github.com/lockerd/lockerd/cluster/internal/peers"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -40,13 +41,13 @@ func (n *Node) ReportOf(ctx context.Context, name string) (api.Status, error) {
 }
 
 func (srv *server) reportOf(ctx context.Context, name string) (api.Status, error) {
-	p := srv.peers.find(func(h *peerwire.Hello) bool { return h.Name == name })
+	p := srv.peers.Find(func(h *peerwire.Hello) bool { return h.Name == name })
 	if p == nil {
 		return api.Status{}, fmt.Errorf("node %s has no connection to %s: run lockctl status on its host", transport.Excerpt(name), srv.cfg.Name)
 	}
-	s, err := decoded[api.Status](p.query(ctx, peerwire.FrameReportQuery, nothing{}, pingTimeout))
+	s, err := peerwire.Decoded[api.Status](p.Query(ctx, peerwire.FrameReportQuery, nothing{}, peerwire.PingTimeout))
 	if err != nil {
-		err = fmt.Errorf("node %s (%s) does not answer: %w; run lockctl status on its host", name, p.hello.Version, err)
+		err = fmt.Errorf("node %s (%s) does not answer: %w; run lockctl status on its host", name, p.Hello.Version, err)
 	}
 	return s, err
 }
@@ -75,8 +76,8 @@ func (n *Node) isCrowded() bool {
 	}
 }
 
-// ownReport returns the health report that this node sends to others.
-func (srv *server) ownReport() health.Report {
+// OwnReport returns the health report that this node sends to others.
+func (srv *server) OwnReport() health.Report {
 	return health.Report{
 		DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory,
 		LimitsAgents: srv.cfg.Access.LimitAgents, SnapshotFailed: srv.compaction.failure.Load() != nil, BackupFailed: srv.backupsFail(),
@@ -99,8 +100,8 @@ func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 	}
 	f.Refusal = n.refusal()
 	for _, l := range n.router.allLinks() {
-		if l.up() && l.reports.Any() {
-			f.Reports[l.id] = l.reports.Report()
+		if l.Up() && l.Reports.Any() {
+			f.Reports[l.ID] = l.Reports.Report()
 		}
 	}
 	if n.roster.gossip != nil {
@@ -116,7 +117,7 @@ func (n *Node) facts(servers []api.ServerStatus) health.Facts {
 func (n *Node) refusal() (reason string) {
 	own := n.self.clusterID()
 	for _, l := range n.router.allLinks() {
-		w := l.refusedBy()
+		w := l.RefusedBy()
 		if own == "" || w.Cluster == "" || w.Cluster == own {
 			reason = max(reason, w.Error) // the same at each call
 		}
@@ -141,7 +142,7 @@ func (srv *server) addLimits(f *health.Facts) {
 	f.History, f.Flaw = srv.history.Err(), srv.replica.Flaw()
 	now := srv.replica.Now()
 	srv.replica.View(func(m *fsm.Machine) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })
-	f.Limits = append(f.Limits, schema.Usage{What: "connected nodes", Used: len(srv.peers.ids()), Max: maxPeers, Remedy: "split the farm into several clusters"})
+	f.Limits = append(f.Limits, schema.Usage{What: "connected nodes", Used: len(srv.peers.IDs()), Max: peers.Max, Remedy: "split the farm into several clusters"})
 }
 
 // addHealth runs the health checks, and adds their results to a status.

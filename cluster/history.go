@@ -53,15 +53,15 @@ func (n *Node) History(ctx context.Context, q history.Query) (history.Page, erro
 	if n.server != nil {
 		return n.server.readHistory(ctx, q)
 	}
-	return decoded[history.Page](n.askHistorian(ctx, peerwire.AskHistory, mustJSON(q)))
+	return peerwire.Decoded[history.Page](n.askHistorian(ctx, peerwire.AskHistory, peerwire.MustJSON(q)))
 }
 
 // askHistorian asks a server. Without a leader, any server will do.
 func (n *Node) askHistorian(ctx context.Context, method byte, question []byte) ([]byte, error) {
 	if n.router.leaderLink() == nil {
 		for _, l := range n.router.allLinks() {
-			if l.up() {
-				return l.ask(ctx, method, question)
+			if l.Up() {
+				return l.Ask(ctx, method, question)
 			}
 		}
 	}
@@ -87,7 +87,7 @@ func (srv *server) historyReader() history.Reader {
 	r := history.Reader{Store: srv.history, Table: srv.replica.Exclusive, View: srv.replica.View}
 	for _, l := range srv.router.allLinks() {
 		r.Others = append(r.Others, func(ctx context.Context, q history.Query) (history.Page, error) {
-			return decoded[history.Page](l.ask(ctx, peerwire.AskRecords, mustJSON(q)))
+			return peerwire.Decoded[history.Page](l.Ask(ctx, peerwire.AskRecords, peerwire.MustJSON(q)))
 		})
 	}
 	return r

@@ -26,6 +26,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
@@ -414,7 +415,7 @@ func TestHTTPShowsOrderDeadlines(t *testing.T) {
 				t.Errorf("by %s, record %d: got %+v, want no deadline", via, i, o)
 			}
 		}
-		if b := string(mustJSON(second)); !strings.Contains(b, `"timeout_ms":-1`) || strings.Contains(b, "left_ms") {
+		if b := string(peerwire.MustJSON(second)); !strings.Contains(b, `"timeout_ms":-1`) || strings.Contains(b, "left_ms") {
 			t.Errorf("got %s, want timeout_ms -1 and no left_ms", b)
 		}
 		ended, err := s.nodes[via].Thaw(t.Context(), api.ThawRequest{All: true}, "ann")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	programs "github.com/lockerd/lockerd/systest/farm"
 )
@@ -66,7 +67,7 @@ func BenchmarkIdleFarm(b *testing.B) {
 		}
 		time.Sleep(time.Second)
 	}
-	time.Sleep(2 * restInterval)
+	time.Sleep(2 * peerwire.RestInterval)
 	for b.Loop() {
 		from := processorTime(b, server.PID())
 		time.Sleep(span)

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 // Types of memberlist messages, which are the first byte of a message. See net.go of
@@ -63,7 +64,7 @@ func newFakeMembers(b *testing.B, server string) *fakeMembers {
 func (c *fakeMembers) join(m gossip.Member) {
 	at := c.conn.LocalAddr().(*net.UDPAddr)
 	c.send(c.to, gossipAlive, map[string]any{
-		"Incarnation": 1, "Node": m.ID, "Addr": []byte(at.IP.To4()), "Port": at.Port, "Meta": mustJSON(m),
+		"Incarnation": 1, "Node": m.ID, "Addr": []byte(at.IP.To4()), "Port": at.Port, "Meta": peerwire.MustJSON(m),
 		"Vsn": []byte{memberlist.ProtocolVersionMin, memberlist.ProtocolVersionMax, memberlist.ProtocolVersion2Compatible, 0, 0, 0},
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/question"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
@@ -73,9 +74,9 @@ var errOldLeader = errors.New("the leader runs an earlier release")
 
 // askNewLeader is askServer for the questions that came with format 15.
 func (rt *router) askNewLeader(ctx context.Context, method byte, payload []byte) (answer []byte, err error) {
-	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
-		answer, err = leader.ask(ctx, method, payload)
-		if errors.As(err, new(remoteError)) && !leader.answersQuestions() {
+	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *uplink.Link) (err error) {
+		answer, err = leader.Ask(ctx, method, payload)
+		if errors.As(err, new(uplink.RemoteError)) && !leader.AnswersQuestions() {
 			return finalError{errOldLeader}
 		}
 		return finalIfAnswered(err)

@@ -159,7 +159,9 @@ func TestSimulatedAgentAppliesItsOwnLockRules(t *testing.T) {
 		hide(q.leader, shown)
 		for _, path := range []string{"/v1/locks?prefix=caf", "/v1/slots"} {
 			got := q.request(q.agent, path, "")
-			has := func(lock string) bool { return strings.Contains(got, string(mustJSON(transport.ToUTF8(lock)))) }
+			has := func(lock string) bool {
+				return strings.Contains(got, string(peerwire.MustJSON(transport.ToUTF8(lock))))
+			}
 			if has(hidden) || !has(shown) {
 				t.Errorf("%s: got %s, want %q without %q", path, got, shown, hidden)
 			}

@@ -78,7 +78,7 @@ func (n *Node) consultLeader(ctx context.Context, servers []api.ServerStatus) (p
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderReportWait)
 	defer cancel()
-	lead, err := decoded[api.Status](l.ask(ctx, peerwire.AskReport, mustJSON("")))
+	lead, err := peerwire.Decoded[api.Status](l.Ask(ctx, peerwire.AskReport, peerwire.MustJSON("")))
 	if err != nil {
 		return nil, ctx.Err() != nil
 	}

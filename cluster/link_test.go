@@ -1,77 +1,16 @@
 package cluster
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"errors"
-	"io"
 	"net"
-	"os"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
-	"github.com/lockerd/lockerd/cluster/internal/outbox"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
-	"github.com/lockerd/lockerd/transport"
 )
-
-// spareLink returns a link that the node's router does not know, and that does not run.
-func (n *Node) spareLink(id, addr string) *link {
-	return newLink(nodeForLinks{n}, &n.router.rest, n.log, id, addr)
-}
-
-// TestRefusalsAreLoggedOnce connects a node to a server that refuses it. The node tries again
-// every second. It logs a refusal only if the previous try had another result.
-func TestRefusalsAreLoggedOnce(t *testing.T) {
-	var log bytes.Buffer
-	n := unopened(t, Config{Logger: hclog.New(&hclog.LoggerOptions{Output: &log})})
-	l := n.spareLink("", "")
-	for _, reason := range []string{"too old", "too old", "", "too old", "removed", "removed"} {
-		here, there := net.Pipe()
-		go func() {
-			_, _, _ = transport.ReadFrame(bufio.NewReader(there), nil, peerwire.MaxHello)
-			_, _ = there.Write(transport.AppendFrame(nil, peerwire.FrameWelcome, mustJSON(peerwire.Welcome{Error: reason})))
-			_, _ = io.Copy(io.Discard, there)
-		}()
-		if _, err := l.greet(here, bufio.NewReader(here)); (err != nil) != (reason != "") {
-			t.Errorf("refused with %q: got error %v", reason, err)
-		}
-		here.Close()
-	}
-	if got := strings.Count(log.String(), "refuses this node"); got != 3 {
-		t.Errorf("the refusal is logged %d times, want 3 times:\n%s", got, &log)
-	}
-}
-
-// TestSilentServerIsNoticed connects a node to a server that hangs: its kernel still accepts what
-// the node sends, but nothing comes back. The node's own pings must not keep the connection open.
-func TestSilentServerIsNoticed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newSim(t, 1)
-		defer s.close()
-		l := s.leader().spareLink("", "")
-		here, there := net.Pipe()
-		defer there.Close()
-		go func() { _, _ = io.Copy(io.Discard, there) }()
-		out := outbox.New(here)
-		defer out.Close()
-		go out.Run()
-		go l.pingLoop(t.Context(), here, out)
-		defer time.AfterFunc(10*pingTimeout, func() { here.Close() }).Stop()
-		began := time.Now()
-		if err := l.read(here, bufio.NewReader(here)); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != pingTimeout {
-			t.Errorf("got %v after %v, want %v after %v", err, time.Since(began), os.ErrDeadlineExceeded, pingTimeout)
-		}
-	})
-}
 
 // slowConn delays its first writes by 3 s each, as an overloaded host does.
 type slowConn struct {
@@ -129,6 +68,7 @@ func TestSimulatedAgentFinishesASlowGreeting(t *testing.T) {
 // election. And a port that resets all connections must not be dialled in a busy loop.
 func TestSimulatedResetByADyingLeader(t *testing.T) {
 	bubble(t, func(t *testing.T) {
+		const firstPause = 50 * time.Millisecond // between two dials of a link
 		s := newSim(t, 0)
 		defer s.close()
 		var resetsAll atomic.Bool
@@ -151,9 +91,9 @@ func TestSimulatedResetByADyingLeader(t *testing.T) {
 		term := follower.server.raft.CurrentTerm()
 		dying.Store(addr)
 		s.net.Kill(addr)
-		time.Sleep(redialMin - time.Millisecond)
+		time.Sleep(firstPause - time.Millisecond)
 		if follower.server.raft.CurrentTerm() == term {
-			t.Errorf("no election within %v", redialMin)
+			t.Errorf("no election within %v", firstPause)
 		}
 		resetsAll.Store(true)
 		time.Sleep(10 * time.Second)
@@ -161,11 +101,4 @@ func TestSimulatedResetByADyingLeader(t *testing.T) {
 			t.Errorf("%d connections in 10 s, want at most 200", n)
 		}
 	})
-}
-
-func TestQuestionBeyondTheLimitOfAFrameIsNotSent(t *testing.T) {
-	_, err := new(link).ask(t.Context(), peerwire.AskStatus, make([]byte, maxPeerRequest))
-	if err == nil || !strings.Contains(err.Error(), "too many for a message") {
-		t.Errorf("got %v, want the limit", err)
-	}
 }

@@ -83,7 +83,7 @@ func (m *membership) addServers(ctx context.Context) {
 		switch {
 		case i < 0 && blocked[g.ID] != "":
 			m.warnOnce(g.ID, g.Name+" "+lead.cfg.wipedAdvice(blocked[g.ID]), "id", g.ID, "addr", addr)
-		case i < 0 && lead.peers.byID(g.ID) == nil: // it is not connected yet, or was refused
+		case i < 0 && lead.peers.ByID(g.ID) == nil: // it is not connected yet, or was refused
 		case i < 0 && (g.Cluster == "" || g.Cluster == own):
 			lead.log.Info("adding a server", "name", g.Name, "id", id, "addr", addr)
 			err = lead.raft.AddNonvoter(id, addr, 0, memberChangeTimeout).Error()

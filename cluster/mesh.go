@@ -32,7 +32,7 @@ func (srv *server) lacksLink() bool {
 // reportsAllLinks goes by another server's latest answer to a ping.
 func (srv *server) reportsAllLinks(s raft.Server) bool {
 	l := srv.router.link(string(s.ID))
-	return l != nil && l.reports.Any() && !l.reports.Report().LacksLink
+	return l != nil && l.Reports.Any() && !l.Reports.Report().LacksLink
 }
 
 // surveyMesh implements health.Facts.Unreached. Other checks report a server that stays silent.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
@@ -22,7 +23,7 @@ func TestSimulatedStatusWarnsOfFollowersThatCannotReachEachOther(t *testing.T) {
 			}
 		}
 		expect := func(when, severity string) {
-			time.Sleep(2 * greetTimeout)
+			time.Sleep(2 * peerwire.GreetTimeout)
 			for _, n := range []*Node{leader, s.nodes[followers[2]]} {
 				got := finding(t, n, "cannot reach")
 				if got.Severity != severity {
@@ -46,11 +47,11 @@ func TestSimulatedStatusDoesNotWaitForASilentFollower(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()
 		s.leader()
-		time.Sleep(2 * greetTimeout)
+		time.Sleep(2 * peerwire.GreetTimeout)
 		silent := s.follower()
 		s.net.Isolate(s.addr(silent.self.id))
 		defer s.net.Heal()
-		for cut := time.Now(); time.Since(cut) < 2*pingTimeout; time.Sleep(pingInterval / 2) {
+		for cut := time.Now(); time.Since(cut) < 2*peerwire.PingTimeout; time.Sleep(peerwire.PingInterval / 2) {
 			for _, n := range s.nodes {
 				if n == silent {
 					continue

@@ -46,7 +46,7 @@ func (srv *server) statusOfCluster(ctx context.Context, id string) (best *api.St
 		if l == nil {
 			break
 		}
-		s, err := decoded[api.Status](l.ask(ctx, peerwire.AskReport, mustJSON("")))
+		s, err := peerwire.Decoded[api.Status](l.Ask(ctx, peerwire.AskReport, peerwire.MustJSON("")))
 		if err != nil {
 			break
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -239,11 +240,11 @@ func endedBefore(ended []api.OrderInfo) string {
 
 // absentServers asks the leader, which may be this node, which servers are disconnected.
 func (rt *router) absentServers(ctx context.Context) (names []string, err error) {
-	err = rt.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+	err = rt.callLeader(ctx, func(own *leaderTerm, other *uplink.Link) (err error) {
 		if own != nil {
 			names = own.absent()
 		} else {
-			names, err = decoded[[]string](other.ask(ctx, peerwire.AskAbsent, nil))
+			names, err = peerwire.Decoded[[]string](other.Ask(ctx, peerwire.AskAbsent, nil))
 		}
 		return err
 	})
@@ -262,7 +263,7 @@ func (lead *leaderTerm) absent() (list []string) {
 	})
 	names := lead.server.roster.names()
 	for _, l := range lead.server.router.allLinks() {
-		names[l.id] = cmp.Or(names[l.id], l.serverName())
+		names[l.ID] = cmp.Or(names[l.ID], l.ServerName())
 	}
 	for _, s := range lead.server.raftServers() {
 		if name := cmp.Or(names[string(s.ID)], string(s.ID)); !here[name] {

@@ -20,7 +20,7 @@ func (rt *router) askOrders(ctx context.Context, list []orders.Word) error {
 	if l == nil {
 		return errNoLeader
 	}
-	got, err := decoded[[]orders.Word](l.ask(ctx, peerwire.AskOrders, mustJSON(list)))
+	got, err := peerwire.Decoded[[]orders.Word](l.Ask(ctx, peerwire.AskOrders, peerwire.MustJSON(list)))
 	if err != nil {
 		return err
 	}
@@ -74,37 +74,9 @@ func (lead *leaderTerm) resendOrders() {
 			case p.Node == own:
 				lead.server.orders.Learn(o)
 			default:
-				lead.peers.order(kind, o, p)
+				lead.peers.Order(kind, o, p)
 			}
 		}
-	}
-}
-
-// pushOrder sends an order's event to each node that now has to act. The caller holds ps.mu.
-func (ps *peers) pushOrder(e schema.Event) {
-	if e.Kind == schema.EventOrderClosed {
-		return
-	}
-	_, waits := orders.Pending(e.Order.State)
-	for _, part := range e.Order.Parts {
-		if waits(part.State) {
-			ps.sendOrder(e.Kind, e.Order, part)
-		}
-	}
-}
-
-// order sends one part of o to the node that must carry it out, if that node is connected.
-func (ps *peers) order(kind schema.EventKind, o *schema.Order, part *schema.OrderPart) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	ps.sendOrder(kind, o, part)
-}
-
-func (ps *peers) sendOrder(kind schema.EventKind, o *schema.Order, part *schema.OrderPart) {
-	if p := ps.byIncarnation[part.Node]; p != nil {
-		onlyPart := *o
-		onlyPart.Parts = []*schema.OrderPart{part}
-		p.out.Send(peerwire.FrameOrders, schema.AppendEvent(nil, schema.Event{Kind: kind, By: o.By, Order: &onlyPart}))
 	}
 }
 

@@ -1,24 +1,32 @@
 package cluster
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
 	"io"
 	"net"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/replica"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/transport"
 )
+
+// admitsAll is a server that accepts every hello.
+type admitsAll struct{ *server }
+
+func (admitsAll) Admit(net.Conn, peerwire.Hello) peerwire.Welcome { return peerwire.Welcome{} }
 
 // FuzzPeerFrames gives arbitrary frames to the two ends of a connection between nodes: a peer
 // and a link (see doc.go). Each frame is accepted, or refused with peerwire.ErrGarbage. The table
@@ -42,7 +50,6 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Add(byte(peerwire.FrameCommandQuery), []byte("\x01[{\"PID\":1}]"))
 	f.Add(byte(peerwire.FrameReportQuery), []byte("\x01{}"))
 	f.Add(byte(peerwire.FrameMark), peerwire.Mark{Index: 9, Last: 7, Node: 1, LastOfNode: 8}.Append(nil))
-	f.Add(byte(peerwire.FramePong), []byte{1, 2, 3})
 	for _, watch := range []string{`0`, `{"start":{}}`, `{"id":1,"start":{"host":"h","pid":7}}`, `{"id":1,"report":{}}`} {
 		f.Add(byte(peerwire.FrameWatch), []byte(watch))
 	}
@@ -64,43 +71,30 @@ func FuzzPeerFrames(f *testing.F) {
 		n := unopened(t, Config{Name: "n", NoLeaderGrace: time.Millisecond})
 		n.server.raft = follower
 		near, far := net.Pipe()
-		go func() { _, _ = io.Copy(io.Discard, far) }()
-		p := newPeer(n.server, n.server.peers, near)
-		l := n.spareLink("s", "s:1")
-		for _, err := range []error{p.handle(kind, bytes.Clone(b)), l.handle(kind, bytes.Clone(b))} {
-			if err != nil && !errors.Is(err, peerwire.ErrGarbage) {
+		go func() {
+			defer far.Close()
+			r := bufio.NewReader(far)
+			_, _ = uplink.SayHello(far, r, peerwire.Hello{})
+			go func() { _, _ = io.Copy(io.Discard, r) }()
+			_, _ = far.Write(transport.AppendFrame(nil, kind, b))
+		}()
+		l := uplink.New(nodeForLinks{n}, n.router.rest, n.log, "s", "s:1")
+		for _, err := range []error{
+			n.server.peers.Serve(t.Context(), admitsAll{n.server}, near, hclog.NewNullLogger()),
+			nodeForLinks{n}.Handle(l, kind, bytes.Clone(b)),
+		} {
+			isAccepted := err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrClosedPipe)
+			if !isAccepted && !errors.Is(err, peerwire.ErrGarbage) {
 				t.Errorf("frame of kind %q: got error %v, want %v", kind, err, peerwire.ErrGarbage)
 			}
 		}
 		n.life.Stop(ErrClosed)
 		n.life.Wait()
-		_ = near.Close()
-		_ = far.Close()
 		var c schema.Counts
 		if n.server.replica.View(func(m *fsm.Machine) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
 			t.Errorf("the table has %+v, want it empty", c)
 		}
 	})
-}
-
-func TestAnswersAndEventsSurviveTheWire(t *testing.T) {
-	var b []byte
-	asks := []schema.Ask{{Node: 1, Seq: 2}, {}, {Node: ^schema.Incarnation(0), Seq: ^uint64(0)}}
-	for i, a := range asks {
-		b = peerwire.AppendAnswer(b, a, schema.Result{Code: schema.Granted, Fence: schema.Fence(i), Locks: []string{"a", "b"}})
-	}
-	var got []schema.Ask
-	if err := peerwire.EachAnswer(b, func(a schema.Ask, r schema.Result) { got = append(got, a) }); err != nil || !slices.Equal(got, asks) {
-		t.Errorf("got answers to %v, %v; want %v", got, err, asks)
-	}
-	for cut := 1; cut < len(b); cut++ {
-		if err := peerwire.EachAnswer(b[:cut], func(schema.Ask, schema.Result) {}); err != nil && !errors.Is(err, peerwire.ErrGarbage) {
-			t.Errorf("cut after %d bytes: got error %v, want %v", cut, err, peerwire.ErrGarbage)
-		}
-	}
-	if _, err := peerwire.DecodeEvents([]byte("garbage")); !errors.Is(err, peerwire.ErrGarbage) {
-		t.Errorf("events: got error %v, want %v", err, peerwire.ErrGarbage)
-	}
 }
 
 // TestLargestRequestListFitsAFrame encodes a full list of the largest possible requests.
@@ -112,7 +106,7 @@ func TestLargestRequestListFitsAFrame(t *testing.T) {
 			list[i].Locks = append(list[i].Locks, strings.Repeat("<", schema.MaxName)) // JSON needs six bytes for each <
 		}
 	}
-	if size := len(mustJSON(list)); size > maxPeerRequest {
-		t.Errorf("the list has %d bytes, want at most %d", size, maxPeerRequest)
+	if size := len(peerwire.MustJSON(list)); size > peerwire.MaxRequest {
+		t.Errorf("the list has %d bytes, want at most %d", size, peerwire.MaxRequest)
 	}
 }

@@ -22,7 +22,7 @@ func TestServerLearnsCommandsAndStatusOfAnotherNode(t *testing.T) {
 		earlier.Start, elsewhere.Boot = 1, "another boot"
 		list := []schema.Process{own, earlier, elsewhere}
 		// All simulated nodes share a host, so Commands asks no other node. Send the query directly.
-		remote, err := decoded[[]string](asks.server.peers.byID(other.self.id).query(t.Context(), peerwire.FrameCommandQuery, list, time.Second))
+		remote, err := peerwire.Decoded[[]string](asks.server.peers.ByID(other.self.id).Query(t.Context(), peerwire.FrameCommandQuery, list, time.Second))
 		must(t, err)
 		for _, got := range [][]string{remote, asks.Commands(t.Context(), list)} {
 			if len(got) != 3 || !strings.HasPrefix(got[0], os.Args[0]) || got[1]+got[2] != "" {

@@ -182,7 +182,7 @@ func (srv *server) entryApplied(o schema.Outcome) {
 		// since the first messages may have been lost with a connection.
 		lead.resendOrders()
 	}
-	srv.peers.push(srv.replica.AppliedIndex(), o.Events)
+	srv.peers.Push(srv.replica.AppliedIndex(), o.Events)
 	if len(o.Events) > 0 {
 		srv.pending.Deliver(o.Events)
 		srv.events.Publish(o.Events)
@@ -204,7 +204,7 @@ func (srv *server) tableRestored() {
 	if flaw := srv.replica.Flaw(); flaw != nil {
 		srv.log.Warn("the snapshot breaks a rule of the lock table, but no lock has two holders: please report this bug", "rule", flaw)
 	}
-	srv.peers.skipTo(srv.replica.AppliedIndex())
+	srv.peers.SkipTo(srv.replica.AppliedIndex())
 	srv.events.Skip()
 	srv.orders.Tell()
 }
@@ -222,7 +222,7 @@ func (srv *server) watchLeader() {
 	srv.raft.RegisterObserver(obs)
 	defer srv.raft.DeregisterObserver(obs)
 	// Raft drops observations when ch is full, so also check the leader periodically.
-	t := time.NewTicker(pingInterval)
+	t := time.NewTicker(peerwire.PingInterval)
 	defer t.Stop()
 	for {
 		leader, term := raftnet.Leader(srv.raft)
@@ -251,7 +251,7 @@ func (srv *server) setLeader(p peerwire.Leader) {
 		srv.elections.NoteLost(old)
 	}
 	if srv.router.setLeader(p) {
-		srv.peers.nameLeader(p, old == srv.self.id)
+		srv.peers.NameLeader(p, old == srv.self.id)
 	}
 }
 

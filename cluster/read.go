@@ -11,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -143,7 +144,7 @@ func (srv *server) catchUp(ctx context.Context) (readIndex, error) {
 	defer cancel(nil)
 	defer context.AfterFunc(srv.life.Context(), func() { cancel(clientport.ErrClosed) })()
 	var r readIndex
-	err := srv.router.callLeader(ctx, func(own *leaderTerm, other *link) (err error) {
+	err := srv.router.callLeader(ctx, func(own *leaderTerm, other *uplink.Link) (err error) {
 		if own != nil {
 			r, err = own.readIndex(ctx)
 		} else {
@@ -158,8 +159,8 @@ func (srv *server) catchUp(ctx context.Context) (readIndex, error) {
 }
 
 // readIndexOf asks another node for the read index. That node returns one only if it leads.
-func readIndexOf(ctx context.Context, l *link) (readIndex, error) {
-	b, err := l.ask(ctx, peerwire.AskIndex, nil)
+func readIndexOf(ctx context.Context, l *uplink.Link) (readIndex, error) {
+	b, err := l.Ask(ctx, peerwire.AskIndex, nil)
 	if err != nil {
 		return readIndex{}, err
 	}

@@ -15,8 +15,6 @@ import (
 // A node that is refused has no connection, so only the servers that refuse it can tell the operator.
 
 const (
-	// callerMemory is far longer than the pause between two calls of a node that is refused.
-	callerMemory = 30 * time.Second
 	// gossiperMemory is longer than the longest pause between two attempts to join the gossip.
 	gossiperMemory = 2 * time.Minute
 
@@ -71,7 +69,7 @@ func (c *refusedCallers) expire() {
 
 // noteRefused is called for a node of this cluster that is refused. The reason is one of package health.
 func (srv *server) noteRefused(h peerwire.Hello, why string) {
-	srv.refused.note(transport.Excerpt(h.Name), why, callerMemory)
+	srv.refused.note(transport.Excerpt(h.Name), why, peerwire.CallerMemory)
 }
 
 // noteWrongKey is called for gossip that this server cannot decrypt.

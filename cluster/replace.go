@@ -47,7 +47,7 @@ func (m *membership) observe(ctx context.Context, servers []raft.Server) []votes
 	for id := range blocked {
 		asked = append(asked, raft.Server{ID: raft.ServerID(id)})
 	}
-	states, connected := lead.server.survey(ctx, asked), lead.peers.ids()
+	states, connected := lead.server.survey(ctx, asked), lead.peers.IDs()
 	displaced := make(map[string]bool)
 	for id, old := range blocked {
 		state, answered := states[raft.ServerID(id)]

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"sync"
 
 	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -72,7 +73,7 @@ func (rs *resync) compareWhen(due <-chan struct{}, compare func(context.Context)
 		owed = err != nil
 		if owed {
 			rs.log.Debug("cannot compare this node's requests and holds with the table yet", "error", err)
-			_ = ctxtime.Sleep(ctx, pingInterval)
+			_ = ctxtime.Sleep(ctx, peerwire.PingInterval)
 		}
 		cancel()
 	}
@@ -129,4 +130,30 @@ func (srv *server) ownedNow(p liveness.Place) []liveness.Hold {
 	var waits []*schema.Wait
 	srv.replica.View(func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(p.Covers())) })
 	return liveness.HeldBy(p, holds, waits)
+}
+
+// cursor says up to which log entry an agent has its events, or has begun to make up for them.
+// The marks of package peers move it.
+type cursor struct {
+	mu      sync.Mutex
+	cluster string
+	owned   uint64 // for the events about its host's processes
+	claims  uint64 // for the events about its clients
+}
+
+// advance takes a mark from a server of a cluster, and reports which events were missed. own is the
+// agent's incarnation.
+func (c *cursor) advance(cluster string, m peerwire.Mark, own schema.Incarnation) (owned, claims bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// The indexes of a restored cluster say nothing about those of the lost one.
+	if cluster != c.cluster || m.Index < c.owned {
+		c.cluster, c.owned, c.claims = cluster, 0, 0
+		owned, claims = true, true
+	}
+	owned, c.owned = owned || m.Last > c.owned, m.Index
+	if m.Node == own { // otherwise the next ping names the incarnation, and another mark follows
+		claims, c.claims = claims || m.LastOfNode > c.claims, m.Index
+	}
+	return owned, claims
 }

@@ -17,18 +17,16 @@ func removedFrom(dir string) error {
 }
 
 // tellRemoved sends FrameRemoved to each removed server that is still connected to this node. A removed
-// server that connects later learns of its removal in server.admit.
+// server that connects later learns of its removal in server.Admit.
 func (srv *server) tellRemoved() {
 	gone := srv.removed()
 	if len(gone) == 0 {
 		return
 	}
 	cluster := []byte(srv.self.clusterID())
-	srv.peers.mu.Lock()
-	defer srv.peers.mu.Unlock()
-	for p := range srv.peers.all {
-		if gone.IsComplete(p.hello.ID) {
-			p.out.Send(peerwire.FrameRemoved, cluster)
+	for _, p := range srv.peers.List() {
+		if gone.IsComplete(p.Hello.ID) {
+			p.Send(peerwire.FrameRemoved, cluster)
 		}
 	}
 }

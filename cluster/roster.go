@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/successor"
 )
 
@@ -18,13 +19,13 @@ type roster struct {
 	successors successor.Watch // used only by the goroutine of watch
 }
 
-// watch calls f now, every pingInterval, and when the servers in gossip change, until the node stops.
+// watch calls f now, every peerwire.PingInterval, and when the servers in gossip change, until the node stops.
 func (ro *roster) watch(f func()) {
 	var changed <-chan struct{}
 	if ro.gossip != nil {
 		changed = ro.gossip.Changed()
 	}
-	t := time.NewTicker(pingInterval)
+	t := time.NewTicker(peerwire.PingInterval)
 	defer t.Stop()
 	for {
 		f()
@@ -45,7 +46,7 @@ func (ro *roster) noteMoves() {
 	}
 	for _, s := range ro.gossip.Servers() {
 		if l := ro.router.link(s.ID); l != nil {
-			l.noteIP(s.IP)
+			l.NoteIP(s.IP)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -15,8 +16,8 @@ import (
 type router struct {
 	env
 	pending *pending.Requests
-	owner   linkOwner
-	rest    rest
+	owner   uplink.Owner
+	rest    *uplink.Rest
 	leading atomic.Pointer[leaderTerm] // this node's term, while it leads; see setTerm
 	withLog atomic.Pointer[server]     // this node, once it runs Raft
 
@@ -29,13 +30,13 @@ type router struct {
 
 // linkRun is a link, and the function that ends its goroutine.
 type linkRun struct {
-	*link
+	*uplink.Link
 	stop context.CancelFunc
 }
 
-func newRouter(e env, requests *pending.Requests, owner linkOwner) *router {
+func newRouter(e env, requests *pending.Requests, owner uplink.Owner) *router {
 	rt := &router{env: e, pending: requests, owner: owner, links: make(map[string]*linkRun), routeChanged: make(chan struct{})}
-	rt.rest.links = rt.allLinks
+	rt.rest = uplink.NewRest(rt.allLinks)
 	return rt
 }
 
@@ -70,7 +71,7 @@ func (rt *router) leader() peerwire.Leader {
 // otherwise. Without a majority, no new leader would ever tell the agent. The caller holds rt.mu.
 func (rt *router) hasSteppedDown() bool {
 	l := rt.links[rt.knownLeader.ID]
-	return rt.cfg.Agent && l != nil && l.deniesLeading()
+	return rt.cfg.Agent && l != nil && l.DeniesLeading()
 }
 
 // setLeader records a leader, routes commands to it, and reports whether anything has changed. It ignores
@@ -108,8 +109,8 @@ func (rt *router) reroute() {
 		r = own
 	case lead != nil:
 		r = &ownTerm{pending: rt.pending, term: lead}
-	case rt.knownLeader.ID != rt.self.id && l != nil && l.up() && !rt.hasSteppedDown():
-		r = l.link
+	case rt.knownLeader.ID != rt.self.id && l != nil && l.Up() && !rt.hasSteppedDown():
+		r = l.Link
 	}
 	if r == rt.route {
 		return
@@ -122,11 +123,11 @@ func (rt *router) reroute() {
 
 // leaderLink returns the link to the leader's node, or nil if this node leads or is not
 // connected to the leader.
-func (rt *router) leaderLink() *link {
+func (rt *router) leaderLink() *uplink.Link {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	if l := rt.links[rt.knownLeader.ID]; l != nil && l.up() && !rt.hasSteppedDown() {
-		return l.link
+	if l := rt.links[rt.knownLeader.ID]; l != nil && l.Up() && !rt.hasSteppedDown() {
+		return l.Link
 	}
 	return nil
 }
@@ -166,7 +167,7 @@ func (rt *router) reachable() (up, all int) {
 	}
 	for _, l := range rt.links {
 		all++
-		if l.up() {
+		if l.Up() {
 			up++
 		}
 	}
@@ -182,13 +183,13 @@ func (rt *router) syncLinks(servers map[string]string) {
 			continue
 		}
 		if l := rt.links[id]; l != nil {
-			l.setAddr(addr)
+			l.SetAddr(addr)
 			continue
 		}
 		ctx, cancel := context.WithCancel(rt.life.Context())
-		l := &linkRun{link: newLink(rt.owner, &rt.rest, rt.log, id, addr), stop: cancel}
+		l := &linkRun{Link: uplink.New(rt.owner, rt.rest, rt.log, id, addr), stop: cancel}
 		rt.links[id] = l
-		rt.life.Run(func() { l.run(ctx) })
+		rt.life.Run(func() { l.Run(ctx) })
 	}
 	for id, l := range rt.links {
 		if _, ok := servers[id]; !ok {
@@ -199,22 +200,22 @@ func (rt *router) syncLinks(servers map[string]string) {
 }
 
 // link returns the link to a server, or nil. The link may be down.
-func (rt *router) link(id string) *link {
+func (rt *router) link(id string) *uplink.Link {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if l := rt.links[id]; l != nil {
-		return l.link
+		return l.Link
 	}
 	return nil
 }
 
 // allLinks returns the links to all servers, including those that are down.
-func (rt *router) allLinks() []*link {
+func (rt *router) allLinks() []*uplink.Link {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
-	list := make([]*link, 0, len(rt.links))
+	list := make([]*uplink.Link, 0, len(rt.links))
 	for _, l := range rt.links {
-		list = append(list, l.link)
+		list = append(list, l.Link)
 	}
 	return list
 }
@@ -227,7 +228,7 @@ func (rt *router) leaderCluster() string {
 	if l == nil {
 		return ""
 	}
-	return l.cluster()
+	return l.Cluster()
 }
 
 // isConnected reports whether this node is connected to the server with this id, or is that server itself.
@@ -235,7 +236,7 @@ func (rt *router) isConnected(id string) bool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	l := rt.links[id]
-	return id == rt.self.id || l != nil && l.up()
+	return id == rt.self.id || l != nil && l.Up()
 }
 
 // deadServers returns the names of the servers whose process is known to have ended, and has not been
@@ -245,7 +246,7 @@ func (rt *router) deadServers() map[string]bool {
 	defer rt.mu.Unlock()
 	dead := make(map[string]bool)
 	for _, l := range rt.links {
-		if name := l.nameIfDead(); name != "" {
+		if name := l.NameIfDead(); name != "" {
 			dead[name] = true
 		}
 	}

@@ -14,7 +14,7 @@ func (n *Node) Service(ctx context.Context, q view.ServiceQuery) (api.Service, e
 	if n.server != nil {
 		return n.server.readService(ctx, q)
 	}
-	return decoded[api.Service](n.router.askServer(ctx, peerwire.AskService, mustJSON(q)))
+	return peerwire.Decoded[api.Service](n.router.askServer(ctx, peerwire.AskService, peerwire.MustJSON(q)))
 }
 
 func (srv *server) readService(ctx context.Context, q view.ServiceQuery) (s api.Service, err error) {

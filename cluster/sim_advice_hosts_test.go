@@ -52,8 +52,8 @@ var hostTroubles = []struct {
 		go func() {
 			for ; ctx.Err() == nil; time.Sleep(time.Second) {
 				for _, l := range witness.router.allLinks() {
-					if l.id == n.self.id {
-						l.reports.Note(health.Report{}.Append(nil, time.Now().Add(time.Minute)), time.Now())
+					if l.ID == n.self.id {
+						l.Reports.Note(health.Report{}.Append(nil, time.Now().Add(time.Minute)), time.Now())
 					}
 				}
 			}

@@ -100,7 +100,7 @@ func (a *autoscaled) awaitLinks(agents ...*lanHost) {
 		for _, to := range a.up {
 			a.within(time.Minute, fmt.Sprintf("a link from %s to %s", from.Name(), to.Name()), func() bool {
 				l := from.router.link(to.self.id)
-				return from == to || l != nil && l.up() && l.lastBoot() == to.self.boot
+				return from == to || l != nil && l.Up() && l.LastBoot() == to.self.boot
 			})
 		}
 	}

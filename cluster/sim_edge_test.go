@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
@@ -231,7 +232,7 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 				node.server.space.Set(0, true)
 			}
 		}
-		time.Sleep(2 * pingInterval) // until the leader knows
+		time.Sleep(2 * peerwire.PingInterval) // until the leader knows
 		leader.server.space.Set(0, true)
 		for _, via := range []*Node{leader, n} {
 			_, res, err := via.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: []string{"b"}, Block: true}, func(schema.Event) {})
@@ -246,7 +247,7 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 			t.Errorf("%s leads, though no server has more space than %s", s.leader().Name(), leader.Name())
 		}
 		n.server.space.Set(1<<30, false)
-		time.Sleep(2 * pingInterval)
+		time.Sleep(2 * peerwire.PingInterval)
 		if _, res, err := leader.Acquire(ctx, a, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 			t.Errorf("with space on %s: got %+v, %v; want granted", n.Name(), res, err)
 		}
@@ -264,7 +265,7 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 		defer s.close()
 		old, full := s.leader(), s.follower()
 		full.server.space.Set(0, true)
-		time.Sleep(2 * pingInterval)
+		time.Sleep(2 * peerwire.PingInterval)
 		if err := old.server.raft.LeadershipTransferToServer(raft.ServerID(full.self.id), raft.ServerAddress(full.self.addr)).Error(); err != nil {
 			t.Fatal(err)
 		}

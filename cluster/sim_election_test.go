@@ -223,7 +223,7 @@ func TestOnlyAnAgentThatHasMissedEventsCompares(t *testing.T) {
 				if leaderDies {
 					s.crashServer(old)
 				} else {
-					time.Sleep(pingTimeout + time.Second)
+					time.Sleep(peerwire.PingTimeout + time.Second)
 					s.net.Heal()
 				}
 				time.Sleep(5 * time.Second)
@@ -301,7 +301,7 @@ func TestAgentsLeaveADeadLeaderAloneDuringTheElection(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		s.mustAcquire(a.Node, a.request(1, "before"), schema.Granted, func(schema.Event) {})
 		time.Sleep(2 * time.Second)
-		before, soon := a.dials.Load(), time.After(redialMax/2)
+		before, soon := a.dials.Load(), time.After(time.Second/2)
 		s.net.Kill(s.addr(old.Name()))
 		<-soon
 		if n := a.dials.Load() - before; n > 1 {
@@ -310,7 +310,7 @@ func TestAgentsLeaveADeadLeaderAloneDuringTheElection(t *testing.T) {
 		s.crashServer(old)
 		s.mustAcquire(a.Node, a.request(2, "after"), schema.Granted, func(schema.Event) {})
 		s.start(old.Name())
-		time.Sleep(2 * redialMax)
+		time.Sleep(2 * time.Second) // twice the longest pause between two dials
 		if up, all := a.router.reachable(); up != all {
 			t.Errorf("after the server's restart, the agent has %d of %d servers", up, all)
 		}

@@ -324,11 +324,9 @@ func TestSimulatedBrokenConnectionIsNoCrash(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		term := n.server.raft.CurrentTerm()
-		n.server.peers.mu.Lock()
-		for p := range n.server.peers.all {
-			_ = p.conn.Close()
+		for _, p := range n.server.peers.List() {
+			_ = p.Conn.Close()
 		}
-		n.server.peers.mu.Unlock()
 		time.Sleep(10 * time.Second)
 		if now := s.leader(); now != n || n.server.raft.CurrentTerm() != term {
 			t.Errorf("%s leads in term %d, want %s in term %d", now.Name(), now.server.raft.CurrentTerm(), n.Name(), term)

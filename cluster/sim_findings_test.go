@@ -18,7 +18,7 @@ func TestSimulatedStatusNamesARefusedNode(t *testing.T) {
 		n := s.leader()
 		time.Sleep(5 * time.Second)
 		call := func(protocol int, format uint64) api.Problem {
-			n.server.admit(nil, peerwire.Hello{Protocol: protocol, ID: "7", Name: "stale7", Agent: true, Format: format})
+			n.server.Admit(nil, peerwire.Hello{Protocol: protocol, ID: "7", Name: "stale7", Agent: true, Format: format})
 			return finding(t, n, "stale7")
 		}
 		if p := call(peerwire.Version, 1); p.Severity != api.Warning || !strings.Contains(p.Text, "too old") {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
-	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
@@ -52,7 +52,7 @@ func TestSimulatedShortLivedAgentsLeaveNothing(t *testing.T) {
 			_, err := h.Submit(t.Context(), schema.Release{Owner: "o", Locks: []string{"a"}})
 			nodetest.Must(t, err)
 			for _, link := range h.router.allLinks() {
-				life.Signal(link.restOver) // the follower learns the incarnation from a ping
+				link.Introduce() // the follower learns the incarnation from a ping
 			}
 			time.Sleep(10 * time.Millisecond)
 			h.kill()
@@ -79,13 +79,11 @@ func TestSimulatedShortLivedAgentsLeaveNothing(t *testing.T) {
 		})
 		t.Logf("gossip was clean %v after the last of %d kills", time.Since(lastKill), killed)
 		want("killed", 0, killed-1)
-		time.Sleep(departureKept + time.Minute - time.Since(lastKill))
+		time.Sleep(6*time.Minute - time.Since(lastKill)) // a server remembers a departure for five
 		want("", len(lasting), 0)
 		for _, h := range lasting[:2] {
 			ps := h.server.peers
-			ps.mu.Lock()
-			sizes := []int{len(ps.all), len(ps.byIncarnation), len(ps.lastContact), len(ps.latest), len(ps.departed)}
-			ps.mu.Unlock()
+			sizes := []int{len(ps.List()), len(ps.Links()), len(ps.CorrectAgents(nil))}
 			h.server.replica.View(func(m *fsm.Machine) { sizes = append(sizes, len(m.Nodes())) })
 			if slices.Max(sizes) > len(lasting) {
 				t.Errorf("%s still remembers %v nodes", h.Name(), sizes)
@@ -228,7 +226,7 @@ func TestSimulatedRepeatedDeathReportIsWrittenOnce(t *testing.T) {
 		nodetest.Must(t, err)
 		before := h.server.raft.LastIndex()
 		for range 10 {
-			h.roster.gossip.NotifyMsg(mustJSON(schema.ProcessGone{Process: p, Fences: []schema.Fence{res.Fence}}))
+			h.roster.gossip.NotifyMsg(peerwire.MustJSON(schema.ProcessGone{Process: p, Fences: []schema.Fence{res.Fence}}))
 			time.Sleep(200 * time.Millisecond)
 		}
 		cause, err := h.Ended(t.Context(), res.Fence)

@@ -34,7 +34,7 @@ func TestSimulatedIdleNodeStays(t *testing.T) {
 		{"an agent that is given up while it rests", func(s *sim) *Node {
 			s.configure = simAgent
 			n := s.start("agent")
-			time.Sleep(restInterval + 2*time.Second) // just after a ping, so the next one is far away
+			time.Sleep(peerwire.RestInterval + 2*time.Second) // just after a ping, so the next one is far away
 			if _, err := s.leader().router.leading.Load().Do(s.t.Context(), schema.NodeGone{Node: n.pending.Incarnation()}); err != nil {
 				s.t.Fatal(err)
 			}
@@ -157,10 +157,8 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 		s.configure = simAgent
 		agent := s.start("agent")
 		rests := func() bool {
-			leader.server.peers.mu.Lock()
-			defer leader.server.peers.mu.Unlock()
-			p := leader.server.peers.byIncarnation[agent.pending.Incarnation()]
-			return p != nil && p.rests.Load()
+			p := leader.server.peers.Of(agent.pending.Incarnation())
+			return p != nil && p.Rests()
 		}
 		time.Sleep(5 * time.Second)
 		inc := agent.pending.Incarnation()

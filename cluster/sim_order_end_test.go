@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -49,8 +50,8 @@ func TestOrderEndsWithItsRequester(t *testing.T) {
 					}
 					s.until("the node to thaw", func() bool { return len(s.frozen()) == 0 })
 					took := time.Since(from)
-					if took > peerSilence+4*time.Second {
-						t.Errorf("thawed after %v, want at most %v", took, peerSilence+4*time.Second)
+					if took > peerwire.MaxSilence+4*time.Second {
+						t.Errorf("thawed after %v, want at most %v", took, peerwire.MaxSilence+4*time.Second)
 					}
 					if role == "leader" && fault == "cut" {
 						// The order can end only after another leader is elected. By then the

@@ -73,7 +73,7 @@ func TestOrderEndsWhenANodeGetsNoHeartbeats(t *testing.T) {
 		w.cut(s.addr(leader.Name()), s.addr(cut.Name()))
 		from := time.Now()
 		s.until("the node to thaw", func() bool { return !s.execs[cut.Name()].isFrozen() })
-		if !leader.server.peers.isConnected(cut.pending.Incarnation()) {
+		if leader.server.peers.Of(cut.pending.Incarnation()) == nil {
 			t.Fatal("the node's own connection to the leader is lost, too, so this tests nothing")
 		}
 		s.until("all to thaw", func() bool { return len(s.frozen()) == 0 })
@@ -108,7 +108,7 @@ func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 				for _, f := range s.nodes {
 					if f != old && !f.cfg.Agent {
 						w.cut("agent1:1", s.addr(f.Name()))
-						s.until("the link to end", func() bool { return !f.server.peers.isConnected(inc) })
+						s.until("the link to end", func() bool { return f.server.peers.Of(inc) == nil })
 					}
 				}
 				s.kill(old)
@@ -139,11 +139,4 @@ func TestOrderWaitsForReconnectingNodes(t *testing.T) {
 			})
 		})
 	}
-}
-
-// isConnected reports whether a node is connected to this server.
-func (ps *peers) isConnected(inc schema.Incarnation) bool {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	return ps.byIncarnation[inc] != nil
 }

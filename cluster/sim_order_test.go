@@ -15,6 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
@@ -84,7 +85,7 @@ func (s *orderSim) joined() {
 		})
 		return found == len(s.nodes)
 	})
-	time.Sleep(2 * pingInterval) // until every server is connected to every node
+	time.Sleep(2 * peerwire.PingInterval) // until every server is connected to every node
 }
 
 // until waits until cond returns true.
@@ -322,8 +323,8 @@ func TestOrderEndsWhenANodeIsCutOff(t *testing.T) {
 					t.Errorf("the node thawed after %v, want at most %v", took, cut.cfg.OrderGrace)
 				}
 				s.until("all to thaw", func() bool { return len(s.frozen()) == 0 })
-				if took := time.Since(from); took > peerSilence+3*time.Second {
-					t.Errorf("all thawed after %v, want at most %v", took, peerSilence+3*time.Second)
+				if took := time.Since(from); took > peerwire.MaxSilence+3*time.Second {
+					t.Errorf("all thawed after %v, want at most %v", took, peerwire.MaxSilence+3*time.Second)
 				}
 				s.net.Heal()
 				o := s.reach(other, id, schema.OrderClosed)
@@ -383,7 +384,7 @@ func survivesLeader(t *testing.T, fault string, phase schema.OrderState) {
 	t.Helper()
 	s := newOrderSim(t, 3, 1)
 	defer s.close()
-	time.Sleep(2 * pingInterval) // until every server, and not only the leader, is connected to every node
+	time.Sleep(2 * peerwire.PingInterval) // until every server, and not only the leader, is connected to every node
 	leader, n := s.leader(), s.follower()
 	x := s.execs["agent1"]
 	step := map[schema.OrderState]string{schema.OrderPreparing: "prepare", schema.OrderFreezing: "freeze", schema.OrderThawing: "thaw"}[phase]

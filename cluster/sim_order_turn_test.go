@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/peers"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -216,10 +217,8 @@ func TestMissedOrderIsToldFirst(t *testing.T) {
 			x.oneAtATime = true
 		}
 		leader, inc := s.leader(), s.nodes["agent1"].pending.Incarnation()
-		connection := func() *peer {
-			leader.server.peers.mu.Lock()
-			defer leader.server.peers.mu.Unlock()
-			return leader.server.peers.byIncarnation[inc]
+		connection := func() *peers.Peer {
+			return leader.server.peers.Of(inc)
 		}
 		old := connection()
 		release := w.lose()

@@ -93,7 +93,7 @@ func TestSimulatedOverloadOnlyDelaysNewRequests(t *testing.T) {
 			lock(jobs[i])
 		}
 
-		began, term, lost := time.Now(), lead.server.raft.CurrentTerm(), lead.server.peers.lost()
+		began, term, lost := time.Now(), lead.server.raft.CurrentTerm(), lead.server.peers.Lost()
 		var asking sync.WaitGroup
 		var fences [agents][burst]schema.Fence
 		for k := range burst {
@@ -124,8 +124,8 @@ func TestSimulatedOverloadOnlyDelaysNewRequests(t *testing.T) {
 		}
 		time.Sleep(failover)
 
-		if lead.server.raft.CurrentTerm() != term || lead.server.peers.lost() != lost {
-			t.Errorf("there were %d elections, and %d nodes were disconnected", lead.server.raft.CurrentTerm()-term, lead.server.peers.lost()-lost)
+		if lead.server.raft.CurrentTerm() != term || lead.server.peers.Lost() != lost {
+			t.Errorf("there were %d elections, and %d nodes were disconnected", lead.server.raft.CurrentTerm()-term, lead.server.peers.Lost()-lost)
 		}
 		for i := range fences {
 			if !slices.IsSorted(fences[i][:]) {

@@ -81,7 +81,7 @@ func (srv *server) possibleLeaders() []raft.Server {
 		if s.Suffrage != raft.Voter || string(s.ID) == srv.self.id {
 			continue
 		}
-		if p := srv.peers.byID(string(s.ID)); p != nil && !p.lowDisk.Load() {
+		if p := srv.peers.ByID(string(s.ID)); p != nil && !p.HasLowDisk() {
 			list = append(list, s)
 		}
 	}

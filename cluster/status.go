@@ -107,8 +107,8 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 		s.CommitMS = lead.CommitTime().Seconds() * 1000
 	}
 
-	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.ownReport()
-	f.Former, f.Crowded = srv.formerNodes(), srv.peers.crowded()
+	f.Outdated, f.Reports[srv.self.id] = s.Outdated, srv.OwnReport()
+	f.Former, f.Crowded = srv.formerNodes(), srv.peers.Crowded()
 	f.ReplaceAfter, f.Expect = srv.cfg.ReplaceAfter, srv.cfg.BootstrapExpect
 	if srv.addressTaken.Load() {
 		f.TakenAddress = srv.self.addr
@@ -167,7 +167,7 @@ func (n *Node) Members(ctx context.Context) ([]api.Member, error) {
 }
 
 func (srv *server) members(ctx context.Context) []api.Member {
-	list := srv.peers.correctAgents(srv.roster.members(srv.voterIDs(ctx)))
+	list := srv.peers.CorrectAgents(srv.roster.members(srv.voterIDs(ctx)))
 	srv.annotate(list)
 	return list
 }
@@ -175,7 +175,7 @@ func (srv *server) members(ctx context.Context) []api.Member {
 // annotate adds the notes to a list of members, and marks the agents that are not connected. Agents
 // connect only to servers, so only a server can tell.
 func (srv *server) annotate(list []api.Member) {
-	notes, connected := srv.notes(), srv.peers.ids()
+	notes, connected := srv.notes(), srv.peers.IDs()
 	for i, m := range list {
 		list[i].Note = notes[m.ID]
 		if m.Kind == "agent" {

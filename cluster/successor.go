@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
@@ -50,7 +52,7 @@ func (srv *server) yieldToSuccessor() {
 // watchPredecessor stops a restored or recovered server if the cluster that it replaces still has
 // a leader. It checks only during the settle time, in which the new cluster grants nothing yet.
 func (srv *server) watchPredecessor() {
-	for ; srv.life.Context().Err() == nil; _ = ctxtime.Sleep(srv.life.Context(), pingInterval/4) {
+	for ; srv.life.Context().Err() == nil; _ = ctxtime.Sleep(srv.life.Context(), peerwire.PingInterval/4) {
 		var settling bool
 		srv.replica.View(func(m *fsm.Machine) { settling = m.Settled() != 0 })
 		if !settling {
@@ -68,7 +70,7 @@ func (srv *server) watchPredecessor() {
 // hasLeader reports whether the server at addr belongs to the replaced cluster and knows a leader.
 // That server refuses a connection from another cluster, but its refusal names its leader.
 func (srv *server) hasLeader(addr string) bool {
-	ctx, cancel := context.WithTimeout(srv.life.Context(), dialTimeout)
+	ctx, cancel := context.WithTimeout(srv.life.Context(), peerwire.DialTimeout)
 	defer cancel()
 	conn, err := srv.cfg.dialPeer(ctx, addr, headerPeer)
 	if err != nil {
@@ -76,6 +78,6 @@ func (srv *server) hasLeader(addr string) bool {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	w, err := sayHello(conn, bufio.NewReader(conn), srv.self.hello(srv.liveness.Watches()))
+	w, err := uplink.SayHello(conn, bufio.NewReader(conn), srv.self.hello(srv.liveness.Watches()))
 	return err == nil && w.Leader.ID != "" && datadir.Succeeds(srv.self.clusterID(), w.Cluster)
 }

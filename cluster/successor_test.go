@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 )
 
 // Gossip reports the members one by one, so a starting agent may hear of a restored copy first.
@@ -30,7 +31,7 @@ func TestStartingAgentPrefersTheOldClusterToACopy(t *testing.T) {
 					t.Errorf("the agent connects to %v at once", servers)
 				}
 				heard = tt.later
-				time.Sleep(pingInterval)
+				time.Sleep(peerwire.PingInterval)
 				n.role.(*agent).learnCluster()
 				if got := n.self.clusterID(); got != tt.want {
 					t.Errorf("the agent has joined %q, want %q", got, tt.want)

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
@@ -44,21 +43,9 @@ func (n *Node) knownWatchers(p schema.Process) (ports []transport.Watcher) {
 		ports = n.self.anchorPorts()
 	}
 	if n.server != nil {
-		ports = append(ports, n.server.peers.watchers(p)...)
+		ports = append(ports, n.server.peers.Watchers(p)...)
 	}
 	return ports[:min(len(ports), transport.MaxWatchers)]
-}
-
-// watchers returns the ports of the connected nodes that watch p.
-func (ps *peers) watchers(p schema.Process) (ports []transport.Watcher) {
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	for _, other := range ps.byPlace[liveness.KeyOf(p)] {
-		if other.hello.Place.Has(p) {
-			ports = append(ports, other.hello.Ports...)
-		}
-	}
-	return ports
 }
 
 // Watchers returns the ports of the nodes that watch p. If this node knows none, it asks the leader:
@@ -68,7 +55,7 @@ func (n nodeForSessions) Watchers(ctx context.Context, p schema.Process) []trans
 	if l := n.router.leaderLink(); len(ports) == 0 && l != nil {
 		ctx, cancel := context.WithTimeout(ctx, watchersWait)
 		defer cancel()
-		ports, _ = decoded[[]transport.Watcher](l.ask(ctx, peerwire.AskWatchers, mustJSON(p))) // without an answer, none is known
+		ports, _ = peerwire.Decoded[[]transport.Watcher](l.Ask(ctx, peerwire.AskWatchers, peerwire.MustJSON(p))) // without an answer, none is known
 	}
 	return ports
 }

@@ -9,7 +9,7 @@ import (
 // MaxMark is the largest size of an encoded Mark, in bytes.
 const MaxMark = 4 * binary.MaxVarintLen64
 
-// Mark tells an agent which log entries had no events for it: see cluster/marks.go.
+// Mark tells an agent which log entries had no events for it: see package peers.
 type Mark struct {
 	// The events of the entries after Last, up to Index, are in the frame just before the mark, if there are any.
 	Index, Last uint64

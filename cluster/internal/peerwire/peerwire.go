@@ -21,7 +21,7 @@ import (
 const (
 	// From the node that dialed.
 	FrameHello      = 'h' // Hello as JSON
-	FramePing       = 'i' // the incarnation and flags: see cluster/pings.go
+	FramePing       = 'i' // the incarnation and flags: see pings.go
 	FramePropose    = 'p' // proposals for the leader
 	FrameAsk        = 'a' // id, method, payload
 	FrameQueryReply = 'n' // the answer to a query: id, JSON
@@ -93,7 +93,7 @@ type Welcome struct {
 	Removed  bool           `json:"removed,omitempty"` // with Error: the dialing node was removed from the cluster
 	Leader   Leader         `json:"leader"`
 	Place    liveness.Place `json:"place"`
-	Rests    bool           `json:"rests,omitempty"` // an idle agent may rest, which means that it sends fewer pings: see cluster/pings.go
+	Rests    bool           `json:"rests,omitempty"` // an idle agent may rest, which means that it sends fewer pings: see pings.go
 
 	Watches bool `json:"watches,omitempty"` // the server knows FrameWatch
 	Marks   bool `json:"marks,omitempty"`   // the server sends FrameMark while it leads
