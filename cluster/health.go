@@ -79,9 +79,9 @@ func (n *Node) isCrowded() bool {
 // OwnReport returns the health report that this node sends to others.
 func (srv *server) OwnReport() health.Report {
 	return health.Report{
-		DiskLow: srv.space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory,
-		LimitsAgents: srv.cfg.Access.LimitAgents, SnapshotFailed: srv.compaction.failure.Load() != nil, BackupFailed: srv.backupsFail(),
-		LacksLink: srv.lacksLink(), LostFiles: srv.lostFiles.Load() != nil,
+		DiskLow: srv.diskWatch.Space.IsLow(), DiskHangs: srv.diskHangs(), DiskWrite: srv.diskWrites.Value(), Memory: srv.cfg.Memory,
+		LimitsAgents: srv.cfg.Access.LimitAgents, SnapshotFailed: srv.diskWatch.SnapshotFailure() != nil, BackupFailed: srv.backupsFail(),
+		LacksLink: srv.lacksLink(), LostFiles: srv.diskWatch.LostFiles() != nil,
 	}
 }
 
@@ -130,15 +130,7 @@ const maxRefusal = 512
 
 // addLimits adds how full the server's disk, table and peer port are.
 func (srv *server) addLimits(f *health.Facts) {
-	if d := srv.volume.Load(); d != nil {
-		f.Disk = *d
-	}
-	if err := srv.compaction.failure.Load(); err != nil {
-		f.Snapshot = *err
-	}
-	if err := srv.lostFiles.Load(); err != nil {
-		f.LostFiles = *err
-	}
+	f.Disk, f.Snapshot, f.LostFiles = srv.diskWatch.Volume(), srv.diskWatch.SnapshotFailure(), srv.diskWatch.LostFiles()
 	f.History, f.Flaw = srv.history.Err(), srv.replica.Flaw()
 	now := srv.replica.Now()
 	srv.replica.View(func(m *fsm.Machine) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })

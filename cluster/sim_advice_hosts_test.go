@@ -34,8 +34,8 @@ var hostTroubles = []struct {
 	cause           func(n, witness *Node) (mend func())
 }{
 	{"nearly full", "make room", func(n, _ *Node) func() {
-		n.server.space.Set(0, true)
-		return func() { n.server.space.Set(1<<40, false) }
+		n.server.diskWatch.Space.Set(0, true)
+		return func() { n.server.diskWatch.Space.Set(1<<40, false) }
 	}},
 	{"hangs", "check the storage; the server returns by itself", func(n, _ *Node) func() {
 		hang := make(chan struct{})

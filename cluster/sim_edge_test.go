@@ -229,11 +229,11 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 		}
 		for _, node := range s.nodes {
 			if node != leader && node.server != nil {
-				node.server.space.Set(0, true)
+				node.server.diskWatch.Space.Set(0, true)
 			}
 		}
 		time.Sleep(2 * peerwire.PingInterval) // until the leader knows
-		leader.server.space.Set(0, true)
+		leader.server.diskWatch.Space.Set(0, true)
 		for _, via := range []*Node{leader, n} {
 			_, res, err := via.Acquire(ctx, schema.Acquire{Owner: "bob", Locks: []string{"b"}, Block: true}, func(schema.Event) {})
 			if err != nil || res.Code != schema.Refused || !strings.Contains(res.Reason, "disk") {
@@ -246,7 +246,7 @@ func TestAFullDiskTakesReleasesOnly(t *testing.T) {
 		if s.leader() != leader {
 			t.Errorf("%s leads, though no server has more space than %s", s.leader().Name(), leader.Name())
 		}
-		n.server.space.Set(1<<30, false)
+		n.server.diskWatch.Space.Set(1<<30, false)
 		time.Sleep(2 * peerwire.PingInterval)
 		if _, res, err := leader.Acquire(ctx, a, func(schema.Event) {}); err != nil || res.Code != schema.Granted {
 			t.Errorf("with space on %s: got %+v, %v; want granted", n.Name(), res, err)
@@ -264,7 +264,7 @@ func TestFullDiskLeaderQueuesLockRequests(t *testing.T) {
 		s := newSim(t, 3)
 		defer s.close()
 		old, full := s.leader(), s.follower()
-		full.server.space.Set(0, true)
+		full.server.diskWatch.Space.Set(0, true)
 		time.Sleep(2 * peerwire.PingInterval)
 		if err := old.server.raft.LeadershipTransferToServer(raft.ServerID(full.self.id), raft.ServerAddress(full.self.addr)).Error(); err != nil {
 			t.Fatal(err)

@@ -35,7 +35,7 @@ func TestWaiterKeepsItsPlaceWhileDisksAreFull(t *testing.T) {
 		ask(lead, schema.Acquire{Owner: "carl", Locks: []string{"a"}, Block: true}, schema.Queued)
 		for _, n := range c.nodes {
 			if n.server != nil {
-				n.server.space.Set(0, true)
+				n.server.diskWatch.Space.Set(0, true)
 			}
 		}
 		time.Sleep(2 * raftstore.HandOverTime) // until the leader knows that no other server has space

@@ -272,10 +272,10 @@ func TestSimulatedChecksShareTheirEntries(t *testing.T) {
 func TestSimulatedFullLeaderWaitsForNoServerThatLags(t *testing.T) {
 	inLagSim(t, func(t *testing.T, s *lagSim) {
 		s.starve()
-		s.other.server.space.Set(0, true)
+		s.other.server.diskWatch.Space.Set(0, true)
 		time.Sleep(3 * time.Second)
-		s.lead.server.space.Set(0, true)
-		s.lead.server.tryHandOver()
+		s.lead.server.diskWatch.Space.Set(0, true)
+		s.lead.server.HandOver()
 		time.Sleep(10 * time.Millisecond)
 		nodetest.Must(t, s.lead.server.raft.Barrier(0).Error()) // Raft refuses every entry during a transfer
 	})
@@ -316,7 +316,7 @@ func TestSimulatedStatusShowsTheLagDuringASnapshot(t *testing.T) {
 		for range 3 {
 			nodetest.Must(t, s.grant())
 		}
-		s.lead.server.compact(1)
+		must(t, s.lead.server.TakeSnapshot(1))
 		time.Sleep(6 * time.Second)
 		for _, n := range s.nodes {
 			p := finding(t, n, s.far.Name()+" has not caught up")

@@ -32,7 +32,7 @@ func TestSimulatedStopDoesNotWaitForASnapshot(t *testing.T) {
 		s.grow(1)
 		n := s.leader()
 		s.mustAcquire(n, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, schema.Granted, func(schema.Event) {})
-		n.server.logWritten(int(n.cfg.SnapshotBytes))
+		n.server.diskWatch.LogWritten(int(n.cfg.SnapshotBytes))
 		time.Sleep(time.Second)
 	})
 }

@@ -118,19 +118,19 @@ func TestSimulatedTransferRefusesUnfitServers(t *testing.T) {
 			}
 		}
 		refused("n9", "unknown server")
-		others[0].server.space.Set(0, true)
+		others[0].server.diskWatch.Space.Set(0, true)
 		refused(others[0].Name(), "full disk")
-		others[1].server.space.Set(0, true)
+		others[1].server.diskWatch.Space.Set(0, true)
 		refused("", "all other disks are full")
 		if leader, err := others[0].Transfer(ctx, old.Name()); err != nil || leader != old.Name() {
 			t.Errorf("to the present leader: got %q, %v; want %s", leader, err, old.Name())
 		}
-		others[1].server.space.Set(1<<30, false)
+		others[1].server.diskWatch.Space.Set(1<<30, false)
 		leader, err := others[0].Transfer(ctx, "")
 		if err != nil || leader != others[1].Name() {
 			t.Errorf("to the only server with disk space: got %q, %v; want %s", leader, err, others[1].Name())
 		}
-		others[0].server.space.Set(1<<30, false)
+		others[0].server.diskWatch.Space.Set(1<<30, false)
 
 		// Cut off a server. The leader does not know yet that this server is cut off.
 		old = s.leader()

@@ -42,13 +42,13 @@ func TestStatusReport(t *testing.T) {
 		// A leader with a nearly full disk refuses new locks. Its status gives the free space
 		// as the reason why it is not ready.
 		full := lead
-		full.server.space.Set(5<<20, true)
+		full.server.diskWatch.Space.Set(5<<20, true)
 		err := full.Ready(ctx)
 		r, err2 := full.Report(ctx, false)
 		if err == nil || !strings.Contains(err.Error(), "nearly full, with 5 MB free") || err2 != nil || r.Ready || r.Reason != err.Error() || !r.DiskLow || r.DiskFree != 5<<20 {
 			t.Errorf("with a full disk: got %v, %+v, %v; want not ready, 5 MB free", err, r, err2)
 		}
-		full.server.space.Set(1<<40, false)
+		full.server.diskWatch.Space.Set(1<<40, false)
 		// Nodes join the table one by one. Wait until all replicas have applied the same
 		// entries.
 		digests, indices := map[string]bool{}, map[uint64]bool{}
