@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/propose"
+	"github.com/lockerd/lockerd/cluster/internal/reads"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
@@ -53,7 +54,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 				return nil, propose.ErrNotLeading
 			}
 			r, err := lead.readIndex(ctx)
-			return binary.AppendUvarint(binary.AppendUvarint(nil, r.index), uint64(r.now)), err
+			return binary.AppendUvarint(binary.AppendUvarint(nil, r.Index), uint64(r.Now)), err
 		},
 		peerwire.AskTable:    srv.answerTable,
 		peerwire.AskQuestion: srv.answerQuestion,
@@ -67,11 +68,11 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		},
 		peerwire.AskClaimStates: srv.comparison(peerwire.AskClaimStates, inJSON(func(_ context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
 			list = recoded(list, transport.ListFromUTF8)
-			srv.replica.View(func(m *fsm.Machine) { fillClaimStates(m, list) })
+			srv.replica.View(func(m *fsm.Machine) { reads.FillClaimStates(m, list) })
 			return recoded(list, transport.ListToUTF8), nil
 		})),
 		peerwire.AskOwned: srv.comparison(peerwire.AskOwned, inJSON(func(_ context.Context, p liveness.Place) ([]liveness.Hold, error) {
-			return srv.ownedNow(p), nil
+			return srv.OwnedNow(p), nil
 		})),
 		peerwire.AskEnded:   inJSON(n.Ended),
 		peerwire.AskVoters:  inJSON(func(ctx context.Context, _ nothing) (map[string]bool, error) { return srv.voterIDs(ctx), nil }),
@@ -84,17 +85,17 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		peerwire.AskEvents:   inJSON(agentfeed.NewSource(n.Subscribe, n.streams).Answer),
 		peerwire.AskReport:   inJSON(n.answerReports()),
 		peerwire.AskWatchers: inJSON(func(_ context.Context, p schema.Process) ([]transport.Watcher, error) { return n.knownWatchers(p), nil }),
-		peerwire.AskHolds:    inJSON(srv.holds),
+		peerwire.AskHolds:    inJSON(srv.Holds),
 		peerwire.AskToken:    inJSON(srv.token),
 		peerwire.AskFormat:   inJSON(func(ctx context.Context, _ nothing) (uint64, error) { return srv.usedFormat(ctx) }),
 		peerwire.AskLocksOn: inJSON(func(ctx context.Context, host string) (api.Locks, error) {
-			return srv.locksOn(ctx, transport.FromUTF8(host))
+			return srv.LocksOn(ctx, transport.FromUTF8(host))
 		}),
-		peerwire.AskObstacles: inJSON(srv.obstacles),
+		peerwire.AskObstacles: inJSON(srv.Obstacles),
 		peerwire.AskWhy: inJSON(func(ctx context.Context, q peerwire.StatusQuery) (api.Why, error) {
 			lock := transport.FromUTF8(append(q.Locks, "")[0])
 			if q.Holders {
-				return srv.holdersOf(ctx, lock)
+				return srv.HoldersOf(ctx, lock)
 			}
 			return n.Why(ctx, lock, transport.FromUTF8(q.Owner))
 		}),
@@ -132,10 +133,10 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 
 		peerwire.AskMayBackUp: inJSON(func(context.Context, nothing) (nothing, error) { return nothing{}, nil }), // see mayAsk
 
-		peerwire.AskService: inJSON(srv.readService),
+		peerwire.AskService: inJSON(srv.ReadService),
 
-		peerwire.AskHistory: inJSON(srv.readHistory),
-		peerwire.AskJobs:    inJSON(srv.listJobs),
+		peerwire.AskHistory: inJSON(srv.ReadHistory),
+		peerwire.AskJobs:    inJSON(srv.ListJobs),
 		peerwire.AskRecords: inJSON(srv.history.Scan),
 	}
 }

@@ -20,7 +20,7 @@ func (n *Node) Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snap
 	if err != nil {
 		return backup.Header{}, nil, err
 	}
-	_, table, err := n.role.capture(ctx, stale)
+	_, table, err := n.role.Capture(ctx, stale)
 	h := backup.Header{Cluster: n.self.clusterID(), Node: n.cfg.Name, Version: n.cfg.Version, Time: time.Now().UTC(), Stale: stale}
 	if err == nil && h.Cluster == "" {
 		err = errors.New("this node does not belong to a cluster yet")

@@ -26,7 +26,7 @@ func (n *Node) Listings() *pace.Gate { return n.bulk.listings }
 // that is repeated while it waits is worked on once.
 func (srv *server) comparison(method byte, read answerer) answerer {
 	return func(ctx context.Context, payload []byte) ([]byte, error) {
-		_, err := srv.catchUp(ctx)
+		_, err := srv.CatchUp(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -37,7 +37,7 @@ func (srv *server) comparison(method byte, read answerer) answerer {
 // answerTable answers peerwire.AskTable. All nodes that wait for the table get the same copy.
 func (srv *server) answerTable(ctx context.Context, payload []byte) ([]byte, error) {
 	if stale := len(payload) == 1 && payload[0] == 1; !stale {
-		_, err := srv.catchUp(ctx)
+		_, err := srv.CatchUp(ctx)
 		if err != nil {
 			return nil, err
 		}

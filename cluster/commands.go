@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
-	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -33,15 +31,9 @@ func (n *Node) ownCommands(list []schema.Process) []string {
 // the queue is long, Why lists only the first waiters, and later ones whose owner ends with the
 // string asker.
 func (n *Node) Why(ctx context.Context, lock, asker string) (api.Why, error) {
-	return n.role.why(ctx, lock, asker)
+	return n.role.Why(ctx, lock, asker)
 }
 
-func (srv *server) why(ctx context.Context, lock, asker string) (api.Why, error) {
-	r, err := srv.catchUp(ctx)
-	if err != nil {
-		return api.Why{}, err
-	}
-	var l *view.Lock
-	srv.replica.View(func(m *fsm.Machine) { l = view.LockOf(m, r.now, lock, asker) })
-	return l.Why(time.Now(), func(list []schema.Process) []string { return srv.commands(ctx, list) }), nil
+func (srv *server) CommandLines(ctx context.Context, list []schema.Process) []string {
+	return srv.commands(ctx, list)
 }

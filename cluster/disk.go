@@ -22,7 +22,8 @@ func (srv *server) newDiskWatch() *diskwatch.Watch {
 	})
 }
 
-func (srv *server) DiskIsHung() bool     { return srv.disk.Hung() }
+func (srv *server) DiskIsHung() bool { return srv.disk.Hung() }
+
 func (srv *server) AppliedIndex() uint64 { return srv.raft.AppliedIndex() }
 
 func (srv *server) CheckFiles() error {

@@ -44,7 +44,7 @@ func (srv *server) watchAddress() {
 func (srv *server) isUnused(ctx context.Context) (unused bool) {
 	ctx, cancel := context.WithTimeout(ctx, addressCheckEvery)
 	defer cancel()
-	_, err := srv.catchUp(ctx)
+	_, err := srv.CatchUp(ctx)
 	if err != nil {
 		return false
 	}

@@ -23,7 +23,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	if err := n.localFacts().Ready(); err != nil || n.server == nil {
 		return err
 	}
-	_, err := n.server.catchUp(ctx)
+	_, err := n.server.CatchUp(ctx)
 	return err
 }
 

@@ -19,10 +19,6 @@ import (
 )
 
 const (
-	// historyLeaderWait is how long a query of the history waits for a leader. People need the history
-	// after an outage too, so the server then answers with what it has.
-	historyLeaderWait = 5 * time.Second
-
 	// noteWait is how long an administrator's command waits for its record. The node keeps sending the
 	// record after that.
 	noteWait = 2 * time.Second
@@ -51,7 +47,7 @@ func newHistory(cfg *Config) *history.Store {
 // History is a [history.Source].
 func (n *Node) History(ctx context.Context, q history.Query) (history.Page, error) {
 	if n.server != nil {
-		return n.server.readHistory(ctx, q)
+		return n.server.ReadHistory(ctx, q)
 	}
 	return peerwire.Decoded[history.Page](n.askHistorian(ctx, peerwire.AskHistory, peerwire.MustJSON(q)))
 }
@@ -68,31 +64,6 @@ func (n *Node) askHistorian(ctx context.Context, method byte, question []byte) (
 	return n.router.askServer(ctx, method, question)
 }
 
-func (srv *server) readHistory(ctx context.Context, q history.Query) (history.Page, error) {
-	if q.Cursor == (history.Cursor{}) && !q.Stale {
-		q.Stale = srv.lacksLeader(ctx)
-	}
-	return srv.historyReader().Page(ctx, q)
-}
-
-// lacksLeader waits until this server is up to date, and reports whether no leader has confirmed that.
-func (srv *server) lacksLeader(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, historyLeaderWait)
-	defer cancel()
-	_, err := srv.catchUp(ctx)
-	return err != nil
-}
-
-func (srv *server) historyReader() history.Reader {
-	r := history.Reader{Store: srv.history, Table: srv.replica.Exclusive, View: srv.replica.View}
-	for _, l := range srv.router.allLinks() {
-		r.Others = append(r.Others, func(ctx context.Context, q history.Query) (history.Page, error) {
-			return peerwire.Decoded[history.Page](l.Ask(ctx, peerwire.AskRecords, peerwire.MustJSON(q)))
-		})
-	}
-	return r
-}
-
 // fetchHistory copies the parts of the history that this server lacks, until the node stops. It asks ever more rarely
 // for the parts that no server has sent.
 func (srv *server) fetchHistory() {
@@ -102,7 +73,7 @@ func (srv *server) fetchHistory() {
 	}
 	for pause := least; ctxtime.Sleep(srv.life.Context(), pause) == nil; {
 		pause = min(2*pause, most)
-		if !srv.historyReader().Fetch(srv.life.Context()) {
+		if !srv.HistoryReader().Fetch(srv.life.Context()) {
 			pause = least
 		}
 	}
@@ -127,6 +98,15 @@ func (n *Node) Runs() *history.Runs {
 	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
 	r.Pools = history.StoredPools(n.server.replica.Exclusive)
 	r.Services, r.MoreServices = view.ServiceCounts(n.server.replica.View, n.server.replica.Now(), maxServiceLocks)
-	r.Trouble, _ = n.server.historyReader().Jobs(n.life.Context(), history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail
+	r.Trouble, _ = n.server.HistoryReader().Jobs(n.life.Context(), history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail
 	return r
+}
+
+func (srv *server) OtherHistories() (list []history.Source) {
+	for _, l := range srv.router.allLinks() {
+		list = append(list, func(ctx context.Context, q history.Query) (history.Page, error) {
+			return peerwire.Decoded[history.Page](l.Ask(ctx, peerwire.AskRecords, peerwire.MustJSON(q)))
+		})
+	}
+	return list
 }

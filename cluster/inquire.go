@@ -18,7 +18,7 @@ func (n *Node) Inquire(ctx context.Context, q question.Question) (question.Answe
 }
 
 func (srv *server) inquire(ctx context.Context, q question.Question) (question.Answer, error) {
-	now, err := srv.timeOfRead(ctx, q.Stale)
+	now, err := srv.TimeOfRead(ctx, q.Stale)
 	if err != nil {
 		return question.Answer{}, err
 	}
@@ -36,7 +36,7 @@ func (srv *server) answerQuestion(ctx context.Context, payload []byte) ([]byte, 
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", peerwire.ErrGarbage, err)
 	}
-	now, err := srv.timeOfRead(ctx, q.Stale)
+	now, err := srv.TimeOfRead(ctx, q.Stale)
 	if err != nil {
 		return nil, err
 	}

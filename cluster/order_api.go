@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -163,29 +162,7 @@ func (srv *server) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, er
 // Orders returns the open orders, sorted by id. If all is set, the closed orders that are
 // still remembered are included.
 func (n *Node) Orders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
-	return n.role.listOrders(ctx, all)
-}
-
-func (srv *server) listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error) {
-	list := []api.OrderInfo{}
-	var open, closed []*schema.Order
-	var away map[schema.Incarnation]bool
-	index, err := srv.catchUp(ctx)
-	if err != nil {
-		return nil, err
-	}
-	srv.replica.View(func(m *fsm.Machine) {
-		open, closed = m.Orders()
-		away = view.NodesAway(m)
-	})
-	if all {
-		open = append(open, closed...)
-	}
-	slices.SortFunc(open, func(a, b *schema.Order) int { return cmp.Compare(a.ID, b.ID) })
-	for _, o := range open {
-		list = append(list, view.Order(o, away, index.now))
-	}
-	return list, nil
+	return n.role.ListOrders(ctx, all)
 }
 
 // Thaw ends the orders that match req. It returns them when they are closed. If ctx ends

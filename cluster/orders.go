@@ -41,7 +41,7 @@ func (lead *leaderTerm) orderStates(ctx context.Context, list []orders.Word) err
 	}
 	r, err := lead.readIndex(ctx)
 	if err == nil {
-		err = lead.replica.WaitFor(ctx, r.index)
+		err = lead.replica.WaitFor(ctx, r.Index)
 	}
 	if err != nil {
 		return err

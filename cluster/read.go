@@ -11,33 +11,21 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
+	"github.com/lockerd/lockerd/cluster/internal/reads"
 	"github.com/lockerd/lockerd/cluster/internal/uplink"
-	"github.com/lockerd/lockerd/cluster/internal/view"
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // Status reports whether owner holds one of the locks. If not, the result names the owner of the first
 // busy lock. See [fsm.Machine.Status]. The result Granted also has the Ending of the hold. The read is linearizable.
 func (n *Node) Status(ctx context.Context, owner string, locks []string) (schema.Result, error) {
-	return n.role.status(ctx, owner, locks)
-}
-
-func (srv *server) status(ctx context.Context, owner string, locks []string) (schema.Result, error) {
-	var res schema.Result
-	err := srv.view(ctx, func(m *fsm.Machine) {
-		res = m.Status(owner, locks)
-		if res.Code == schema.Granted {
-			res.Ending = m.Hold(res.Fence).Ending
-		}
-	})
-	return res, err
+	return n.role.Status(ctx, owner, locks)
 }
 
 // Table returns all holds and waiters. Normally the read is linearizable. With stale, a server
 // returns its own copy of the table, which may be older. For less than all, use [Node.Inquire].
 func (n *Node) Table(ctx context.Context, stale bool) (schema.Table, error) {
-	now, snap, err := n.role.capture(ctx, stale)
+	now, snap, err := n.role.Capture(ctx, stale)
 	if err != nil {
 		return schema.Table{}, err
 	}
@@ -46,85 +34,16 @@ func (n *Node) Table(ctx context.Context, stale bool) (schema.Table, error) {
 	return t, err
 }
 
-func (srv *server) capture(ctx context.Context, stale bool) (schema.Millis, *fsm.Snapshot, error) {
-	leaderTime, err := srv.timeOfRead(ctx, stale)
-	if err != nil {
-		return 0, nil, err
-	}
-	now, snap := srv.replica.Capture()
-	return max(now, leaderTime), snap, nil
-}
-
-// timeOfRead catches up, and returns the leader's time. For a stale read, it only returns 0.
-func (srv *server) timeOfRead(ctx context.Context, stale bool) (schema.Millis, error) {
-	if stale {
-		return 0, nil
-	}
-	r, err := srv.catchUp(ctx)
-	return r.now, err
-}
-
 // LocksOn returns the holds and waiters of one host. The read is linearizable. Unlike [Node.Table], it is
 // cheap enough for every host of a farm to call.
 func (n *Node) LocksOn(ctx context.Context, host string) (api.Locks, error) {
-	return n.role.locksOn(ctx, host)
-}
-
-func (srv *server) locksOn(ctx context.Context, host string) (api.Locks, error) {
-	r, err := srv.catchUp(ctx)
-	if err != nil {
-		return api.Locks{}, err
-	}
-	var l api.Locks
-	err = srv.bulk.hosts.Do(ctx, func() {
-		srv.replica.View(func(m *fsm.Machine) { l = view.OfHost(m, r.now, host) })
-	})
-	return l, err
+	return n.role.LocksOn(ctx, host)
 }
 
 // Holders describes all holds of one lock. The read is linearizable. Unlike [Node.Why], it asks no
 // holder's host for a command line, so a dead host does not delay it.
 func (n nodeForSessions) Holders(ctx context.Context, lock string) (api.Why, error) {
-	return n.role.holdersOf(ctx, lock)
-}
-
-func (srv *server) holdersOf(ctx context.Context, lock string) (api.Why, error) {
-	r, err := srv.catchUp(ctx)
-	if err != nil {
-		return api.Why{}, err
-	}
-	var l *view.Lock
-	srv.replica.View(func(m *fsm.Machine) { l = view.HoldersOf(m, r.now, lock) })
-	return l.Why(time.Now(), view.NoCommands), nil
-}
-
-func (srv *server) obstacles(ctx context.Context, concerns []view.Concern) ([][]view.Obstacle, error) {
-	r, err := srv.catchUp(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var found [][]view.Obstacle
-	srv.replica.View(func(m *fsm.Machine) { found = view.Obstacles(m, r.now, concerns) })
-	return found, nil
-}
-
-// view calls f with a table that contains everything that was committed before the call.
-func (srv *server) view(ctx context.Context, f func(*fsm.Machine)) error {
-	if _, err := srv.catchUp(ctx); err != nil {
-		return err
-	}
-	srv.replica.View(f)
-	return nil
-}
-
-func (srv *server) readClaimStates(ctx context.Context, list []pending.ClaimState) error {
-	return srv.view(ctx, func(m *fsm.Machine) { fillClaimStates(m, list) })
-}
-
-func fillClaimStates(m *fsm.Machine, list []pending.ClaimState) {
-	for i := range list {
-		list[i].ReadFrom(m)
-	}
+	return n.role.HoldersOf(ctx, lock)
 }
 
 // recoded returns a copy of list with all owners and lock names converted by f. They may contain
@@ -137,13 +56,13 @@ func recoded(list []pending.ClaimState, f func([]string) []string) []pending.Cla
 	return list
 }
 
-// catchUp waits until this replica has applied everything that was committed before the call. It asks
+// CatchUp waits until this replica has applied everything that was committed before the call. It asks
 // the leader for the read index, and waits until the entry with that index is applied here.
-func (srv *server) catchUp(ctx context.Context) (readIndex, error) {
+func (srv *server) CatchUp(ctx context.Context) (reads.Point, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(srv.life.Context(), func() { cancel(clientport.ErrClosed) })()
-	var r readIndex
+	var r reads.Point
 	err := srv.router.callLeader(ctx, func(own *leaderTerm, other *uplink.Link) (err error) {
 		if own != nil {
 			r, err = own.readIndex(ctx)
@@ -153,31 +72,31 @@ func (srv *server) catchUp(ctx context.Context) (readIndex, error) {
 		return err
 	})
 	if err != nil {
-		return readIndex{}, err
+		return reads.Point{}, err
 	}
-	return r, srv.replica.WaitFor(ctx, r.index)
+	return r, srv.replica.WaitFor(ctx, r.Index)
 }
 
 // readIndexOf asks another node for the read index. That node returns one only if it leads.
-func readIndexOf(ctx context.Context, l *uplink.Link) (readIndex, error) {
+func readIndexOf(ctx context.Context, l *uplink.Link) (reads.Point, error) {
 	b, err := l.Ask(ctx, peerwire.AskIndex, nil)
 	if err != nil {
-		return readIndex{}, err
+		return reads.Point{}, err
 	}
 	index, b, err := peerwire.Uvarint(b)
 	if err != nil {
-		return readIndex{}, err
+		return reads.Point{}, err
 	}
 	now, _, err := peerwire.Uvarint(b)
-	return readIndex{index: index, now: schema.Millis(now)}, err
+	return reads.Point{Index: index, Now: schema.Millis(now)}, err
 }
 
 // readIndex returns the index that a linearizable read has to wait for. All entries up
 // to that index are committed. They include every entry whose result a client received before
 // the call. After the index is read, a quorum has to confirm that this node still leads.
-func (lead *leaderTerm) readIndex(ctx context.Context) (readIndex, error) {
-	index, err := lead.reads.index(ctx)
-	return readIndex{index: index, now: lead.Now()}, err
+func (lead *leaderTerm) readIndex(ctx context.Context) (reads.Point, error) {
+	index, err := lead.reads.Index(ctx)
+	return reads.Point{Index: index, Now: lead.Now()}, err
 }
 
 // The first rounds of verifyLeader may only collect answers to earlier heartbeats. Later rounds follow a pause.
@@ -218,28 +137,14 @@ func (lead *leaderTerm) verifyLeader() error {
 // knows. A read must wait for that entry even if this node has not applied it yet, because a
 // follower may have applied it, and told a client of a grant.
 func (lead *leaderTerm) committed() (uint64, error) {
-	return lastCommand(lead.server.entries, lead.replica.AppliedIndex(), lead.raft.CommitIndex())
-}
-
-// readIndex is the log index that a linearizable read has to wait for, together with the leader's
-// replicated time. That time is ahead of the table's if no entry was written lately.
-type readIndex struct {
-	index uint64
-	now   schema.Millis
+	return reads.LastCommand(lead.server.entries, lead.replica.AppliedIndex(), lead.raft.CommitIndex())
 }
 
 // Ended returns why a hold has ended. The result is CauseNone if the hold has not ended, or if the
 // server has forgotten the cause. Each server remembers the causes only for the holds that ended
 // most recently. An agent asks the leader.
 func (n *Node) Ended(ctx context.Context, f schema.Fence) (schema.Cause, error) {
-	return n.role.ended(ctx, f)
-}
-
-func (srv *server) ended(ctx context.Context, f schema.Fence) (schema.Cause, error) {
-	if _, err := srv.catchUp(ctx); err != nil {
-		return schema.CauseNone, err
-	}
-	return srv.replica.Cause(f), nil
+	return n.role.Ended(ctx, f)
 }
 
 // Subscribe returns a channel with the events that this node's replica applies from now on,

@@ -8,7 +8,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
-	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
@@ -85,7 +84,7 @@ func (rs *resync) reloadClaims(ctx context.Context) error {
 	if len(list) == 0 {
 		return nil
 	}
-	err := rs.table.readClaimStates(ctx, list)
+	err := rs.table.ReadClaimStates(ctx, list)
 	if err == nil {
 		rs.pending.Reconcile(list)
 	}
@@ -99,7 +98,7 @@ func (rs *resync) reloadOwned(ctx context.Context) error {
 		return nil
 	}
 	fences, tickets := rs.liveness.Known()
-	list, err := rs.table.owned(ctx, rs.liveness.Place())
+	list, err := rs.table.Owned(ctx, rs.liveness.Place())
 	if err == nil {
 		rs.liveness.Adopt(list, fences, tickets)
 	}
@@ -109,27 +108,11 @@ func (rs *resync) reloadOwned(ctx context.Context) error {
 // reviewDoubts follows the start of a server. The events of its log name the holds of its host, but not the
 // doubts that it has had about them before its restart.
 func (rs *resync) reviewDoubts(ctx context.Context) error {
-	list, err := rs.table.owned(ctx, rs.liveness.Place())
+	list, err := rs.table.Owned(ctx, rs.liveness.Place())
 	if err == nil {
 		rs.liveness.ReviewDoubts(list)
 	}
 	return err
-}
-
-func (srv *server) owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error) {
-	_, err := srv.catchUp(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return srv.ownedNow(p), nil
-}
-
-// ownedNow must not walk the table: after an outage, all agents ask at once.
-func (srv *server) ownedNow(p liveness.Place) []liveness.Hold {
-	var holds []*schema.Hold
-	var waits []*schema.Wait
-	srv.replica.View(func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(p.Covers())) })
-	return liveness.HeldBy(p, holds, waits)
 }
 
 // cursor says up to which log entry an agent has its events, or has begun to make up for them.

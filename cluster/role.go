@@ -52,22 +52,22 @@ type role interface {
 // tableReader reads the lock table. A server reads its replica, and an agent asks the leader. A method
 // without a comment implements the exported method of Node with a similar name.
 type tableReader interface {
-	status(ctx context.Context, owner string, locks []string) (schema.Result, error)
-	ended(ctx context.Context, f schema.Fence) (schema.Cause, error)
-	why(ctx context.Context, lock, asker string) (api.Why, error)
-	holdersOf(ctx context.Context, lock string) (api.Why, error)
-	obstacles(ctx context.Context, concerns []view.Concern) ([][]view.Obstacle, error)
-	locksOn(ctx context.Context, host string) (api.Locks, error)
+	Status(ctx context.Context, owner string, locks []string) (schema.Result, error)
+	Ended(ctx context.Context, f schema.Fence) (schema.Cause, error)
+	Why(ctx context.Context, lock, asker string) (api.Why, error)
+	HoldersOf(ctx context.Context, lock string) (api.Why, error)
+	Obstacles(ctx context.Context, concerns []view.Concern) ([][]view.Obstacle, error)
+	LocksOn(ctx context.Context, host string) (api.Locks, error)
 	inquire(ctx context.Context, q question.Question) (question.Answer, error)
-	listOrders(ctx context.Context, all bool) ([]api.OrderInfo, error)
+	ListOrders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 
-	// capture returns the replicated time and a snapshot of the table.
-	capture(ctx context.Context, stale bool) (schema.Millis, *fsm.Snapshot, error)
-	// readClaimStates fills in what the table says about the requests in list. The requests may come
+	// Capture returns the replicated time and a snapshot of the table.
+	Capture(ctx context.Context, stale bool) (schema.Millis, *fsm.Snapshot, error)
+	// ReadClaimStates fills in what the table says about the requests in list. The requests may come
 	// from any node.
-	readClaimStates(ctx context.Context, list []pending.ClaimState) error
-	// owned returns the holds and waiters with Autounlock whose process runs in p.
-	owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error)
+	ReadClaimStates(ctx context.Context, list []pending.ClaimState) error
+	// Owned returns the holds and waiters with Autounlock whose process runs in p.
+	Owned(ctx context.Context, p liveness.Place) ([]liveness.Hold, error)
 	// follow waits until the order's state is later than q.After, and returns the order. If ctx
 	// ends or followFor passes before that, it returns nil. If the cluster no longer remembers the
 	// order, follow returns an order without an id.
@@ -77,8 +77,8 @@ type tableReader interface {
 	// usedFormat asks the leader which format the cluster uses. Once that is schema.LatestFormat, it stops
 	// asking, because a cluster never returns to an earlier format.
 	usedFormat(ctx context.Context) (uint64, error)
-	// holds implements access.Cluster.Holds.
-	holds(ctx context.Context, q access.HoldQuery) ([]access.Hold, error)
+	// Holds implements access.Cluster.Holds.
+	Holds(ctx context.Context, q access.HoldQuery) ([]access.Hold, error)
 	// token implements access.Cluster.Token, so it can also revoke a token.
 	token(ctx context.Context, q access.TokenQuery) (revoked bool, err error)
 }

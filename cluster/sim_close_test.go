@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/reads"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/pipenet"
 )
@@ -51,7 +52,7 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 		{"before Raft shuts down", func(n *Node, log *stallingLog, calls *sync.WaitGroup) func() {
 			resume := log.stall()
 			n.server.raft.Apply(schema.AppendEntry(nil, schema.Entry{Proposals: []schema.Proposal{{Command: schema.Tick{}}}}), 0)
-			verify := n.router.leading.Load().reads.verify
+			verify := n.router.leading.Load().verifyLeader
 			for range many {
 				calls.Go(func() { _ = verify() })
 			}
@@ -60,11 +61,8 @@ func TestSimulatedCloseDoesNotHangOnReads(t *testing.T) {
 		{"after Raft has shut down", func(n *Node, _ *stallingLog, calls *sync.WaitGroup) func() {
 			down := make(chan struct{})
 			for range many {
-				r := &readChecker{
-					committed: func() (uint64, error) { <-down; return 0, nil },
-					verify:    n.router.leading.Load().reads.verify, run: n.life.Run,
-				}
-				calls.Go(func() { _, _ = r.index(context.Background()) })
+				r := reads.NewChecker(func() (uint64, error) { <-down; return 0, nil }, n.router.leading.Load().verifyLeader, n.life.Run)
+				calls.Go(func() { _, _ = r.Index(context.Background()) })
 			}
 			return func() {
 				for n.server.raft.State() != raft.Shutdown {

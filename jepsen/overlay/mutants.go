@@ -55,7 +55,7 @@ var Mutants = []Mutant{
 		Name: "stale-read", About: "the leader answers reads without checking that it still leads",
 		Check: "linearizable (porcupine)",
 		Patches: []Patch{{
-			"cluster/readindex.go", "if err := r.verify(); err != nil {", "if err := error(nil); err != nil {",
+			"cluster/internal/reads/index.go", "if err := r.verify(); err != nil {", "if err := error(nil); err != nil {",
 		}},
 		// The fault shows only if a client asks an old leader for the owner of a lock. The lock
 		// must have been held when the old leader was cut off, and the new leader must have granted
@@ -72,8 +72,8 @@ var Mutants = []Mutant{
 		Name: "follower-read", About: "a follower answers reads from its own table, however old",
 		Check: "linearizable (porcupine)",
 		Patches: []Patch{{
-			"cluster/read.go", "	if _, err := srv.catchUp(ctx); err != nil {\n		return err\n	}\n	srv.replica.View(f)",
-			"	srv.replica.View(f)",
+			"cluster/internal/reads/reads.go", "	if _, err := rd.owner.CatchUp(ctx); err != nil {\n		return err\n	}\n	rd.replica.View(f)",
+			"	rd.replica.View(f)",
 		}},
 		Workload: "status", Nemesis: []string{"partition"}, Nodes: 3,
 	},

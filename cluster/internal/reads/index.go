@@ -1,4 +1,4 @@
-package cluster
+package reads
 
 import (
 	"context"
@@ -8,13 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/propose"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// lastCommand returns the index of the last committed entry with commands for the lock table. It
+// LastCommand returns the index of the last committed entry with commands for the lock table. It
 // skips Raft's own entries: the table never applies those, so a read must not wait for one. The
 // parameter commit is the index of the last committed entry of any kind. The parameter applied is
 // the index of the last entry that the table has applied.
-func lastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
+func LastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {
 		var l raft.Log
 		if err := log.GetLog(i, &l); err != nil {
@@ -27,13 +28,13 @@ func lastCommand(log raft.LogStore, applied, commit uint64) (uint64, error) {
 	return applied, nil
 }
 
-// readChecker checks whether this node still leads. Every linearizable read needs this check: see
+// Checker checks whether this node still leads. Every linearizable read needs this check: see
 // section 6.4 of Ongaro's dissertation. Readers that arrive while a check is running wait, and share
 // the next one.
-type readChecker struct {
-	committed func() (uint64, error) // returns the index that a read must wait for
-	verify    func() error           // asks a quorum to confirm that this node still leads
-	run       func(func())           // starts a goroutine
+type Checker struct {
+	committed func() (uint64, error)
+	verify    func() error
+	run       func(func())
 
 	mu      sync.Mutex
 	waiting []chan confirmedIndex
@@ -45,8 +46,14 @@ type confirmedIndex struct {
 	err   error
 }
 
-// index returns a committed index, after a quorum has confirmed that this node leads.
-func (r *readChecker) index(ctx context.Context) (uint64, error) {
+// NewChecker returns a checker. The function committed returns the index that a read must wait for, verify
+// asks a quorum to confirm that this node still leads, and run starts a goroutine.
+func NewChecker(committed func() (uint64, error), verify func() error, run func(func())) *Checker {
+	return &Checker{committed: committed, verify: verify, run: run}
+}
+
+// Index returns a committed index, after a quorum has confirmed that this node leads.
+func (r *Checker) Index(ctx context.Context) (uint64, error) {
 	ch := make(chan confirmedIndex, 1)
 	r.mu.Lock()
 	r.waiting = append(r.waiting, ch)
@@ -64,7 +71,7 @@ func (r *readChecker) index(ctx context.Context) (uint64, error) {
 }
 
 // serve answers until no reader waits. It ends at the latest when Raft shuts down.
-func (r *readChecker) serve() {
+func (r *Checker) serve() {
 	for {
 		r.mu.Lock()
 		batch := r.waiting
@@ -84,4 +91,11 @@ func (r *readChecker) serve() {
 			ch <- got
 		}
 	}
+}
+
+// Point is the log index that a linearizable read has to wait for, together with the leader's
+// replicated time. That time is ahead of the table's if no entry was written lately.
+type Point struct {
+	Index uint64
+	Now   schema.Millis
 }
