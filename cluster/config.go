@@ -17,11 +17,14 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/cluster/internal/simhooks"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/settings/replacing"
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
 )
+
+// This file has the settings of a node, their defaults, and their checks.
 
 // Config has the settings of a node. The zero value of a field means its default.
 type Config struct {
@@ -320,4 +323,25 @@ func anyAddress(ln net.Listener) bool {
 	}
 	tcp, ok := ln.Addr().(*net.TCPAddr)
 	return ok && tcp.IP.IsUnspecified()
+}
+
+// CheckFiles returns the errors that [Open] would find in Access, in its keys and certificates, and in
+// the identity in DataDir. It writes nothing, and does not read the log, so the node may be running.
+func (c Config) CheckFiles(ctx context.Context) error {
+	if c.Logger == nil {
+		c.Logger = hclog.NewNullLogger()
+	}
+	_, err := access.New(ctx, c.Access, keys.Identity{Role: c.keyRole(), Name: c.Name}, access.Cluster{}, c.Logger)
+	if c.Agent || c.DataDir == "" {
+		return err
+	}
+	return errors.Join(err, datadir.Check(c.DataDir))
+}
+
+// keyRole returns the role that the node's key or certificate must prove.
+func (c Config) keyRole() keys.Role {
+	if c.Agent {
+		return keys.Agent
+	}
+	return keys.Server
 }

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -13,10 +16,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/test/testwait"
 )
+
+// This file has the tests of disks that fail, fill up or lose files.
 
 // faultyLog is a log whose writes can be made to fail or hang.
 type faultyLog struct {
@@ -252,5 +260,105 @@ func TestStoppedNodeDoesNotBlameItsDisk(t *testing.T) {
 		}
 		close(hang)
 		synctest.Wait()
+	})
+}
+
+// Each server loses other files. Every server must name all three, and the cluster must go on.
+func TestServersWarnOfTheirLostFiles(t *testing.T) {
+	f := newFarm(t, 3)
+	f.leader()
+	await := func(want int) {
+		t.Helper()
+		for _, n := range f.nodes {
+			testwait.Within(t, time.Minute, "the warnings of "+n.Name(), func() error {
+				s, err := n.Report(t.Context(), false)
+				warnings := slices.DeleteFunc(slices.Clone(s.Problems), func(p api.Problem) bool {
+					return p.Severity != api.Warning || !strings.Contains(p.Do, "lockctl snapshot save")
+				})
+				if err != nil || !s.Ready || len(warnings) != want {
+					return fmt.Errorf("got %+v, %v; want %d that advise a backup", s.Problems, err, want)
+				}
+				return nil
+			})
+		}
+	}
+	testwait.Until(t, "every server has stored its cluster", func() bool {
+		return !slices.ContainsFunc(f.nodes, func(n *Node) bool { return n.self.clusterID() == "" })
+	})
+	paths := []string{f.confs[0].DataDir, filepath.Join(f.confs[1].DataDir, raftstore.SegmentDir), filepath.Join(f.confs[2].DataDir, datadir.IdentityFile)}
+	for _, path := range paths {
+		if err := os.Rename(path, path+".away"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(paths[2], []byte(`{"version":4,"id":"another"}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	await(3)
+	if res, err := f.leader().Submit(t.Context(), schema.Acquire{Owner: "amy", Locks: []string{"a"}}); err != nil || res.Code != schema.Granted {
+		t.Errorf("got %+v, %v; want a grant", res, err)
+	}
+	for _, path := range []string{paths[1], paths[2]} {
+		if err := os.Rename(path+".away", path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	await(1)
+}
+
+// TestWaiterKeepsItsPlaceWhileDisksAreFull stops the node of a waiter while all disks are nearly
+// full. The client asks again at another node, and keeps its place in the queue. The holder may
+// ask again, too. All other requests for locks are refused.
+func TestWaiterKeepsItsPlaceWhileDisksAreFull(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newChaos(t, 1, 3, 1)
+		defer c.close()
+		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+		defer cancel()
+		lead := c.leader()
+		ask := func(n *Node, a schema.Acquire, want schema.Code) (schema.Result, <-chan schema.Event) {
+			t.Helper()
+			told := make(chan schema.Event, 4)
+			_, res, err := n.Acquire(ctx, a, func(e schema.Event) { told <- e })
+			if err != nil || res.Code != want {
+				t.Errorf("%+v: got %+v, %v; want %v", a, res, err, want)
+			}
+			return res, told
+		}
+		amy := schema.Acquire{Owner: "amy", Locks: []string{"a"}, Block: true}
+		bob := schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true}
+		held, _ := ask(lead, amy, schema.Granted)
+		first, _ := ask(c.nodes["agent1"], bob, schema.Queued)
+		ask(lead, schema.Acquire{Owner: "carl", Locks: []string{"a"}, Block: true}, schema.Queued)
+		for _, n := range c.nodes {
+			if n.server != nil {
+				n.server.diskWatch.Space.Set(0, true)
+			}
+		}
+		time.Sleep(2 * raftstore.HandOverTime) // until the leader knows that no other server has space
+		c.kill("agent1")
+
+		again, told := ask(lead, bob, schema.Queued)
+		if again.Ticket != first.Ticket {
+			t.Errorf("got ticket %d, want %d as before", again.Ticket, first.Ticket)
+		}
+		if res, _ := ask(lead, amy, schema.Granted); res.Fence != held.Fence {
+			t.Errorf("got fence %d, want %d as before", res.Fence, held.Fence)
+		}
+		ask(lead, schema.Acquire{Owner: "dan", Locks: []string{"a"}, Block: true}, schema.Refused)
+		ask(lead, schema.Acquire{Owner: "bob", Locks: []string{"a", "b"}, Block: true}, schema.Refused)
+		ask(lead, schema.Acquire{Owner: "bob", Locks: []string{"b"}}, schema.Refused)
+
+		if res, err := lead.Submit(ctx, schema.Release{Fence: held.Fence}); err != nil || res.Code != schema.Done {
+			t.Fatalf("release: got %+v, %v; want done", res, err)
+		}
+		select {
+		case e := <-told:
+			if e.Kind != schema.EventGranted {
+				t.Errorf("got event %+v, want the grant", e)
+			}
+		case <-time.After(time.Minute):
+			t.Error("the first waiter did not get the lock")
+		}
 	})
 }

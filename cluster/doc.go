@@ -5,7 +5,7 @@
 //
 // Node has the exported methods, and newNode connects its parts. Every node has these:
 //
-//	lifetime    the goroutines, and the reason why the node stops
+//	life        the goroutines, and the reason why the node stops
 //	identity    the ids of the node and of its cluster
 //	router      the links to the servers, the known leader, and the route to it
 //	roster      the other nodes, as gossip knows them
@@ -14,12 +14,16 @@
 // It also has one of two roles. The interface role lists what they do in different ways.
 //
 //	agent       asks the leader for all that it has to read
-//	server      Raft, the replica, the disk, and the connections of other nodes (peers)
+//	server      Raft, the replica, its reads, the disk watch, and the connections of other nodes (peers)
 //
 // A server that leads has two more parts, which it makes anew for each term:
 //
 //	leaderTerm  the work that only a leader does
-//	proposer    the term's queue of commands, and its clock
+//	Proposer    the term's queue of commands, and its clock
+//
+// A part with a state of its own is a package below internal, and sees the node only through an interface or
+// a Config. This package connects the parts. It keeps the work that needs most of them: the route to the leader,
+// forming a cluster, membership, and the leader's tasks.
 //
 // # The path of a LOCK
 //
@@ -29,27 +33,27 @@
 //  1. internal/clientport: session.serve (session.go) reads the request with a transport.Reader.
 //     session.execute (verbs.go) passes it to session.lock (lock.go), which calls session.lockUntil.
 //     There, session.requestLock calls the node through the interface clientport.Node.
-//     nodeForSessions (clients.go) implements that interface.
+//     nodeForSessions (ports.go) implements that interface.
 //  2. submit.go: Node.Acquire makes a Claim, which represents the request and the hold that may follow.
 //     Node.submit hands the command to the pending requests.
 //  3. internal/pending: Requests.Add numbers the command, and keeps it until it is answered. It sends
 //     the command over the present route to the leader (the interface Route).
 //  4. If this node leads, the route is an ownTerm (route.go). Otherwise it is the link to the
-//     leader's node (link.go). On that node, peer.submit (peer.go) receives the command.
-//  5. proposer.go: proposer.enqueueEncoded adds the command to the leader's queue.
-//     proposer.run batches the queued commands into one log entry, and gives that to Raft.
+//     leader's node (internal/uplink). On that node, Peer.submit (internal/peers) receives the command.
+//  5. internal/propose: Proposer.EnqueueEncoded adds the command to the leader's queue.
+//     Proposer.Run batches the queued commands into one log entry, and gives that to Raft.
 //  6. internal/replica: when a majority has the entry on disk, Raft calls Replica.Apply on every
 //     server, which calls fsm.Machine.Apply (../fsm/machine.go). Machine.acquire
 //     (../fsm/acquire.go) then refuses the request, queues it, or calls Machine.grant (../fsm/grant.go).
-//  7. proposer.go: proposer.commit passes the result to the command's callback. If this node
-//     leads, that is the callback in ownTerm.Send. Otherwise it is the callback in peer.submit,
-//     which sends the result back to nodeForLinks.handle. Both ways end in pending.Requests.Answer, and
+//  7. internal/propose: Proposer.commit passes the result to the command's callback. If this node
+//     leads, that is the callback in ownTerm.Send. Otherwise it is the callback in Peer.submit,
+//     which sends the result back to nodeForLinks.Handle. Both ways end in pending.Requests.Answer, and
 //     Node.submit returns the result to session.lockUntil.
 //  8. internal/clientport/lock.go: session.answerGranted writes the answer to the client.
 //
 // Machine.grantWaiters (../fsm/grant.go) grants a queued request in a later entry, for example one
 // with a release. The replica's hook Applied calls server.entryApplied (raftnode.go) with the event
-// of that grant. On the leader, peers.push sends the event to the client's node. There
+// of that grant. On the leader, peers.Set.Push sends the event to the client's node. There
 // pending.Requests.Deliver finds the Claim, and calls session.notify (session.go). That
 // wakes session.await (lock.go), which writes the grant to the client. If the client's node is a
 // server, it also gets the same event from its own log. Only the copy that arrives first has an
@@ -66,10 +70,10 @@
 // # Links and peers
 //
 // Each node opens one connection to every server, and keeps it open. The two ends of this
-// connection have different types. The node that opened it has a link (link.go), and the server
-// has a peer (peer.go). Requests go from the link to the peer. Answers and events come back.
-// Two servers have two connections, one in each direction. A link sees its node through the
-// interface linkOwner, and a peer sees its server through peerOwner.
+// connection have different types. The node that opened it has an uplink.Link, and the server
+// has a peers.Peer. Requests go from the link to the peer. Answers and events come back.
+// Two servers have two connections, one in each direction. A link sees its node through
+// uplink.Owner (links.go), and a peer sees its server through peers.Owner (peers.go).
 //
 // # When a holder dies
 //
@@ -99,58 +103,51 @@
 // # Where things are
 //
 //	node.go, config.go, close.go       a node's start and end
-//	lifetime.go, identity.go           its goroutines, and its ids
+//	identity.go                        the ids of the node and of its cluster
 //	role.go, server.go, agent*.go      what servers and agents do in different ways
+//	ports.go, access.go                the node's side of its ports, and of their keys
 //	submit.go, route.go                requests of clients, on their way to the leader
-//	internal/pending                   unanswered commands, and the claims of clients
-//	resync.go                          catching up with the table after missed events
-//	marks.go                           how an agent learns whether it has missed any
-//	bulk.go, internal/pace             running jobs go before new requests, and these before listings
-//	link.go, peer.go, pings.go         the two ends of a connection between nodes, and pings
-//	silence.go                         telling a busy node from a silent one
-//	linkowner.go                       what the node does with the frames that a link receives
-//	internal/peerwire                  their protocol
-//	peers.go                           the nodes that are connected to this server, and their events
-//	leadership.go, proposer.go         the leader's terms and periodic tasks, and its log entries
-//	termclock.go                       the replicated time during a term
 //	renewals.go                        one command for the renewals of a host
-//	evidence.go, internal/evidence     which nodes and boots are there, and what that means for their locks
-//	poll.go, signs.go, ties.go         the leader's questions to pidstatds and to other nodes
+//	resync.go                          catching up with the table after missed events
+//	links.go, peers.go, answers.go     the node's side of its connections, and its answers to other nodes
+//	read.go, inquire.go, history.go    reads of the table and of the history
+//	raftnode.go, disk.go               Raft, and a disk that is nearly full or hangs
+//	leadership.go                      the leader's terms and periodic tasks
 //	election.go                        starting an election as soon as the leader's process has ended
-//	raftnode.go, read*.go              Raft, and linearizable reads
-//	internal/replica                   this server's copy of the table
-//	callleader.go, answers.go          questions between nodes
-//	inquire.go, internal/question      answers from a part of the table, for servers and agents
+//	evidence.go, hosts.go              which nodes, hosts and boots are there; forget and power-off
+//	poll.go, ties.go, commands.go      the leader's questions to pidstatds and to other nodes
+//	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
+//	pidwatch.go                        clients that wait for processes of any host
 //	bootstrap.go, gossip.go, roster.go forming a new cluster, and finding live nodes
 //	departures.go                      agents that have stopped, or are silent
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
-//	replace.go                         removing dead servers that new ones have replaced
-//	refused.go                         callers that were refused, for the health checks
-//	admin.go                           code that remove.go and transfer.go share
-//	retire.go                          how a removed server learns of its removal, and stops
+//	admin.go, lag.go                   code that remove.go and transfer.go share
+//	rivals.go                          a second cluster in the place of this one
 //	format.go                          switching to a newer format after all nodes are upgraded
-//	space.go                           a disk that is nearly full
-//	crash.go                           a panic in the table
-//	hang.go                            a disk that hangs
-//	processes.go, anchor.go, dead.go   reporting that a process has ended, and anchors
-//	watchers.go                        the nodes at which a client can open an anchor
-//	hosts.go, internal/hostwatch       the leader's rounds over the hosts, forget and power-off
-//	pidwatch.go, internal/pidwatch     clients that wait for processes of any host
-//	status.go, health.go               a node's status; internal/health has the checks
-//	backups.go, backup                 copies of the table; internal/autobackup makes them regularly
-//	successor.go, internal/successor   a restored or recovered cluster replaces a lost one
-//	former.go                          a new cluster finds out that it replaces one whose data it lacks
-//	query.go, commands.go              a server's questions about the hosts of other nodes
-//	access.go, internal/access         keys, TLS on all ports, and who may do what
-//	order*.go, executor.go             orders to executors: freeze, checkpoint, restart
+//	status.go, health.go, consult.go   a node's status
+//	backups.go, backup                 copies of the table
+//	order*.go                          orders to executors: freeze, checkpoint, restart
 //	api                                JSON types of the HTTP API
-//	clients.go, ports.go               the node's side of the client port and the HTTP port
-//	internal/{clientport,adminhttp}    the client port and the HTTP port; internal/console has the web pages
-//	internal/{liveness,polls}          which processes hold locks, and whether they live
-//	internal/orders                    this node's part in an order
-//	internal/{raftstore,raftnet}       Raft's disk and connections
-//	internal/datadir                   the node's identity, and other small files on its disk
-//	internal/{gossip,feed,view}        memberlist, events, the table as JSON
+//
+// The main parts below internal are these:
+//
+//	life                               the node's goroutines, and why it stops
+//	pending                            unanswered commands, and the claims of clients
+//	propose                            the leader's log entries, and the replicated time
+//	uplink, peers, peerwire            the two ends of a connection between nodes, and their protocol
+//	replica, reads                     this server's copy of the table, and linearizable reads of it
+//	question, view, feed               answers from a part of the table, the table as JSON, and events
+//	pace                               running jobs go before new requests, and these before listings
+//	raftstore, raftnet                 Raft's disk and connections
+//	diskwatch                          free space, lost files, and the snapshots that shorten the log
+//	datadir                            the node's identity, and other small files on its disk
+//	clientport, adminhttp, console     the client port, the HTTP port, and its web pages
+//	access                             keys, TLS on all ports, and who may do what
+//	evidence, hostwatch                the leader's judgement of hosts, and its rounds over them
+//	liveness, polls, pidwatch          which processes hold locks, and whether they live
+//	orders                             this node's part in an order
+//	gossip, health                     memberlist, and the checks of a status
+//	autobackup, successor              regular backups, and which cluster replaces which
 //
 // # What must hold
 //
@@ -204,7 +201,7 @@
 //
 // Each part guards its own state. router.mu makes a change of the route atomic, including the
 // resending of commands. So the order of locking is: router.mu; the mutex of pending.Requests; then that
-// of a link, the proposer or the replica. Code that holds the mutex of lifetime, identity or resync
+// of a link, the proposer or the replica. Code that holds the mutex of life, identity or resync
 // locks no other part.
 //
 // Do not call anything that blocks while a mutex is locked. A few rare steps still do so: for

@@ -4,11 +4,15 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// This file passes each part of an order from the leader to its node, and there to the executor: see doc.go.
 
 // askOrders asks the leader, which may be this node, for the states of the orders in list.
 // The leader answers only after a quorum has confirmed that it still leads.
@@ -92,4 +96,36 @@ func (lead *leaderTerm) endSilentOrders(ctx context.Context) {
 			return // the term is ending
 		}
 	}
+}
+
+// Types for the executor, which carries out orders on this host.
+type (
+	Executor  = orders.Executor
+	Recoverer = orders.Recoverer
+	Task      = orders.Task
+	Prepared  = orders.Prepared
+	TaskLocks = orders.TaskLocks
+	TaskHold  = orders.TaskHold
+)
+
+func (n *Node) newOrders() *orders.Duties {
+	return orders.New(orders.Config{
+		Name: n.cfg.Name, Log: n.log, Context: n.life.Context(), Run: n.life.Run, Grace: n.cfg.OrderGrace, Executor: n.cfg.Executor,
+		Locks:       func(by string) *TaskLocks { return &TaskLocks{Table: tableForTasks{n}, By: by} },
+		Incarnation: n.pending.Incarnation, LeaderChanged: n.router.leaderChanged, Ask: n.router.askOrders, Submit: n.Submit,
+	})
+}
+
+// tableForTasks is the lock table as executors use it.
+type tableForTasks struct{ *Node }
+
+func (t tableForTasks) Host() string { return t.cfg.Host }
+
+func (t tableForTasks) Place() liveness.Place { return t.liveness.Place() }
+
+func (t tableForTasks) Closed() bool { return t.life.Context().Err() != nil }
+
+func (t tableForTasks) TaskHolds(ctx context.Context, q orders.HoldQuery) ([]orders.TaskHold, error) {
+	a, err := t.Inquire(ctx, question.Question{Topic: question.TaskHolds, Task: q})
+	return a.TaskHolds, err
 }

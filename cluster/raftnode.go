@@ -20,9 +20,13 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/raftnet"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/cluster/internal/replica"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
+
+// This file opens Raft, and handles what Raft and the replica report.
 
 const (
 	// trailingLogs is how many entries stay in the log after a snapshot. A server that was down
@@ -276,4 +280,15 @@ func (srv *server) serverAddress(id raft.ServerID, addr raft.ServerAddress) raft
 		return raft.ServerAddress(srv.self.addr)
 	}
 	return raft.ServerAddress(cmp.Or(srv.roster.gossip.Address(string(id)), string(addr)))
+}
+
+// crash ends the process after a panic in the table. An orderly stop would have to unlock the table, and
+// an answer from a half-changed table could end a job.
+func (srv *server) crash(p *replica.Panic) {
+	err := fmt.Errorf("%w; this is a bug; if the other servers stop here too, follow \"All servers crash at one entry\" on the troubleshooting page, "+
+		"with lockctl recover --data-dir %s --before %d", p, explain.Argument(srv.cfg.DataDir), p.Index)
+	if srv.cfg.Crash != nil {
+		srv.cfg.Crash(err, p.Stack)
+	}
+	panic(fmt.Errorf("%w\n%s", err, p.Stack))
 }

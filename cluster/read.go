@@ -8,13 +8,19 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/agentfeed"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
+	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/pending"
 	"github.com/lockerd/lockerd/cluster/internal/reads"
 	"github.com/lockerd/lockerd/cluster/internal/uplink"
+	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// This file has the node's reads of the table. A server answers them with package reads, and an agent asks the
+// leader. The leader's part of a linearizable read is here too.
 
 // Status reports whether owner holds one of the locks. If not, the result names the owner of the first
 // busy lock. See [fsm.Machine.Status]. The result Granted also has the Ending of the hold. The read is linearizable.
@@ -152,3 +158,66 @@ func (n *Node) Ended(ctx context.Context, f schema.Fence) (schema.Cause, error) 
 // channel is closed when the subscription is cancelled, or the node stops. It is also closed if it
 // would miss an event: because it is full, or because a snapshot replaces the table.
 func (n *Node) Subscribe(buffer int) (<-chan schema.Event, func()) { return n.events.Subscribe(buffer) }
+
+// Service says whether a named job runs now. The read is linearizable.
+func (n *Node) Service(ctx context.Context, q view.ServiceQuery) (api.Service, error) {
+	if n.server != nil {
+		return n.server.ReadService(ctx, q)
+	}
+	return peerwire.Decoded[api.Service](n.router.askServer(ctx, peerwire.AskService, peerwire.MustJSON(q)))
+}
+
+// FollowEvents is Subscribe for an agent: see [agentfeed.Follow]. The events come from the server that leads
+// now, also after a change of the leader.
+func (n *Node) FollowEvents(ctx context.Context, user string, admin bool) (events <-chan api.Event, stop func(), err error) {
+	err = n.router.callLeader(ctx, func(_ *leaderTerm, leader *uplink.Link) (err error) {
+		events, stop, err = agentfeed.Follow(ctx, func(ctx context.Context, q agentfeed.Query) (agentfeed.Batch, error) {
+			q.User, q.Admin = user, admin
+			return peerwire.Decoded[agentfeed.Batch](leader.Ask(ctx, peerwire.AskEvents, peerwire.MustJSON(q)))
+		})
+		return finalIfAnswered(err)
+	})
+	return events, stop, err
+}
+
+// bulk paces the reads whose cost grows with the table. There are two gates, because a comparison may
+// bring a missed grant, and must not wait for listings.
+type bulk struct {
+	hosts    *pace.Gate // what concerns one host: comparisons, and the list of its holds
+	listings *pace.Gate // the whole table
+}
+
+func newBulk() bulk {
+	// A single listing runs at full speed.
+	return bulk{hosts: pace.New(20 * time.Millisecond), listings: pace.New(time.Second)}
+}
+
+// Listings is the gate for the listings of the client port and the HTTP port.
+func (n *Node) Listings() *pace.Gate { return n.bulk.listings }
+
+// comparison paces an answerer that reads the replica, and makes its read linearizable. A question
+// that is repeated while it waits is worked on once.
+func (srv *server) comparison(method byte, read answerer) answerer {
+	return func(ctx context.Context, payload []byte) ([]byte, error) {
+		_, err := srv.CatchUp(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return srv.bulk.hosts.Share(ctx, string(method)+string(payload), func() ([]byte, error) { return read(ctx, payload) })
+	}
+}
+
+// answerTable answers peerwire.AskTable. All nodes that wait for the table get the same copy.
+func (srv *server) answerTable(ctx context.Context, payload []byte) ([]byte, error) {
+	if stale := len(payload) == 1 && payload[0] == 1; !stale {
+		_, err := srv.CatchUp(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return srv.bulk.listings.Share(ctx, "table", func() (b []byte, err error) {
+		_, snap := srv.replica.Capture()
+		err = snap.Encode(func(chunk []byte) error { b = append(b, chunk...); return nil })
+		return b, err
+	})
+}

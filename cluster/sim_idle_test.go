@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +13,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
+
+// This file has the tests of nodes without work.
 
 // TestSimulatedIdleNodeStays has a node join a leader that has led for a while. The node sends
 // no requests. It must keep its incarnation.
@@ -189,5 +193,61 @@ func TestIdleAgentsPingSeldom(t *testing.T) {
 			t.Errorf("after the loss of the leader, a lock took %v, want at most 10 s", took)
 		}
 		s.net.Heal()
+	})
+}
+
+// countedWrites counts the writes to a connection.
+type countedWrites struct {
+	net.Conn
+	n *atomic.Int64
+}
+
+func (c countedWrites) Write(b []byte) (int, error) {
+	c.n.Add(1)
+	return c.Conn.Write(b)
+}
+
+func TestIdleLeaderIsQuietAndItsFollowersStayUpToDate(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 0)
+		defer s.close()
+		var writes atomic.Int64
+		s.configure = func(c *Config) {
+			dial := c.Dial
+			c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				conn, err := dial(ctx, addr)
+				if err != nil {
+					return nil, err
+				}
+				return countedWrites{conn, &writes}, nil
+			}
+		}
+		s.grow(3)
+		leader := s.leader()
+		time.Sleep(10 * time.Second)
+		writes.Store(0)
+		time.Sleep(10 * time.Second)
+		if n := writes.Load(); n > 400 { // heartbeats and pings make about 200, and Raft's repeats would add 1,300
+			t.Errorf("three idle servers have sent %d requests in 10 s, want at most 400", n)
+		}
+
+		for round := range 10 {
+			time.Sleep(time.Second + time.Duration(round)*53*time.Millisecond) // at different points of the lull
+			submitted := make(chan error, 1)
+			go func() {
+				_, err := leader.Submit(t.Context(), schema.Tick{})
+				submitted <- err
+			}()
+			time.Sleep(3 * commitTimeout)
+			if len(submitted) == 0 || <-submitted != nil {
+				t.Fatalf("round %d: the first command after a lull is not committed", round)
+			}
+			for _, n := range s.nodes {
+				got, want := n.server.replica.AppliedIndex(), leader.server.replica.AppliedIndex()
+				if got != want {
+					t.Errorf("round %d: %s has applied entry %d, and the leader %d", round, n.Name(), got, want)
+				}
+			}
+		}
 	})
 }

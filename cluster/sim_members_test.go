@@ -15,12 +15,15 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/votes"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
+
+// This file has the tests of adding and removing servers.
 
 // nearby stands in for gossip, and sorts the servers by name like gossip. It lists every server
 // that the cluster ever had, also removed ones: gossip does not know that they were removed, and
@@ -437,5 +440,34 @@ func TestServersWithATakenAddressAreFound(t *testing.T) {
 		if got := fmt.Sprint(blockedServers(servers, c.near)); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
+	}
+}
+
+// TestRemoveByNameAfterARestart stops all three servers, and starts two of them again. The
+// third one can still be removed by its name.
+func TestRemoveByNameAfterARestart(t *testing.T) {
+	testenv.Slow(t)
+	f := newFarm(t, 3)
+	f.leader()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	down := f.nodes[2]
+	for _, n := range f.nodes {
+		for names := map[string]string(nil); len(names) < 3; time.Sleep(5 * time.Millisecond) {
+			var err error
+			names, err = datadir.LoadNames(n.cfg.DataDir)
+			must(t, err)
+			must(t, ctx.Err())
+		}
+	}
+	for _, n := range f.nodes {
+		must(t, n.Close(ctx))
+	}
+	f.start(0)
+	f.start(1)
+	f.leaderOf(f.nodes[:2])
+	gone, err := f.nodes[0].Remove(ctx, "n3", true)
+	if err != nil || gone.ID != down.self.id || gone.Name != "n3" {
+		t.Errorf("removed %+v, %v; want %s", gone, err, down.self.id)
 	}
 }

@@ -3,15 +3,21 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/uplink"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// This file is the node's side of package uplink: how a link dials, and what the node does with the frames that it
+// receives.
 
 // nodeForLinks implements linkOwner. It passes what a link hears to the part of the node that needs it.
 type nodeForLinks struct{ *Node }
@@ -142,4 +148,32 @@ func (n nodeForLinks) Handle(l *uplink.Link, kind byte, b []byte) error {
 		n.role.toldRemoved(string(b))
 	}
 	return nil // frames of an unknown kind come from a later release, and are ignored
+}
+
+// withDialTimeout returns a function that gives dial at most peerwire.DialTimeout.
+func withDialTimeout(dial access.DialFunc) access.DialFunc {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, peerwire.DialTimeout)
+		defer cancel()
+		return dial(ctx, addr)
+	}
+}
+
+// dialPeer connects to another node's peer port. It sends header as the first byte, which says what the
+// connection is for.
+func (c *Config) dialPeer(ctx context.Context, addr string, header byte) (net.Conn, error) {
+	conn, err := c.dialSoon(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		err = conn.SetWriteDeadline(deadline)
+	}
+	if err == nil {
+		_, err = conn.Write([]byte{header})
+	}
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return conn, conn.SetWriteDeadline(time.Time{})
 }

@@ -2,17 +2,23 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/datadir"
+	"github.com/lockerd/lockerd/cluster/internal/gossip"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// This file has the tests of a second cluster in the place of the first.
 
 func (h *lanHost) try(lock string) schema.Result {
 	h.lan.t.Helper()
@@ -93,6 +99,70 @@ func TestSimulatedAgentIsReadyOnlyWithAMajority(t *testing.T) {
 				agent.awaitReady()
 				if res := agent.try("db"); res.Code != schema.Granted {
 					t.Errorf("with a majority again: got %+v", res)
+				}
+			})
+		})
+	}
+}
+
+// startSingle starts a server with the configuration of the single server s1.
+func (l *lan) startSingle(ip string) *lanHost {
+	return l.start(Config{Name: "s2", Advertise: "s1", DataDir: l.t.TempDir(), LogStore: LogStoreBolt, HistoryAge: -1, BootstrapExpect: 1}, ip)
+}
+
+func TestSimulatedCopyOfASingleServerStops(t *testing.T) {
+	inLAN(t, 1, func(t *testing.T, l *lan) {
+		second := l.startSingle("192.0.2.2")
+		l.within(5*time.Second, "the copy stops", func() bool { return errors.Is(second.Err(), ErrRemoved) })
+		got := l.all[0].try("db")
+		if got.Code != schema.Granted {
+			t.Errorf("the first server answers %+v, want a grant", got)
+		}
+	})
+}
+
+func TestSimulatedSingleServerWithJobsWarnsOfAnotherAtItsAddress(t *testing.T) {
+	inLAN(t, 1, func(t *testing.T, l *lan) {
+		l.setName("s1", "192.0.2.2")
+		second := l.startSingle("192.0.2.2")
+		second.awaitReady()
+		second.try("db")
+		for _, step := range []struct{ ip, severity string }{{"192.0.2.1", api.Warning}, {"192.0.2.2", ""}} {
+			l.setName("s1", step.ip)
+			time.Sleep(addressCheckEvery + time.Second)
+			got := finding(t, second.Node, "another server answers")
+			if got.Severity != step.severity || second.Err() != nil {
+				t.Errorf("s1 is %s: got %+v, %v; want a running server, and the severity %q", step.ip, got, second.Err(), step.severity)
+			}
+		}
+	})
+}
+
+// Gossip reports the members one by one, so a starting agent may hear of a restored copy first.
+func TestStartingAgentPrefersTheOldClusterToACopy(t *testing.T) {
+	old := gossip.Member{ID: "old", Addr: "old:1753", Cluster: datadir.NewID()}
+	copied := gossip.Member{ID: "copy", Addr: "copy:1753", Cluster: datadir.SuccessorID(old.Cluster, time.Now())}
+	for name, tt := range map[string]struct {
+		later []gossip.Member
+		want  string
+	}{
+		"the old cluster works":   {[]gossip.Member{copied, old}, old.Cluster},
+		"the old cluster is lost": {[]gossip.Member{copied}, copied.Cluster},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				heard := []gossip.Member{copied}
+				n := unopened(t, Config{Agent: true, liveServers: func() []gossip.Member { return heard }})
+				n.self.stored = &datadir.Identity{}
+				n.role.(*agent).learnCluster()
+				if servers := n.role.servers(); len(servers) > 0 {
+					t.Errorf("the agent connects to %v at once", servers)
+				}
+				heard = tt.later
+				time.Sleep(peerwire.PingInterval)
+				n.role.(*agent).learnCluster()
+				if got := n.self.clusterID(); got != tt.want {
+					t.Errorf("the agent has joined %q, want %q", got, tt.want)
 				}
 			})
 		})
