@@ -1,6 +1,8 @@
 // Package cluster runs one node of the lock cluster: a server, which has a replica of the lock
 // table and a vote, or an agent, which has neither. Both serve clients alike.
 //
+// Its names may change with each release.
+//
 // # The parts of a node
 //
 // Node has the exported methods, and newNode connects its parts. Every node has these:

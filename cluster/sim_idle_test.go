@@ -147,7 +147,7 @@ func TestDeadNodesAreKeptForTheirWaiters(t *testing.T) {
 	})
 }
 
-// TestIdleAgentsPingSeldom leaves an agent idle. The agent then rests (see pings.go): it pings
+// TestIdleAgentsPingSeldom leaves an agent idle. The agent then rests (see package uplink): it pings
 // less often, but stays in the cluster. It serves a new client at once. If the leader is cut
 // off during the rest, a client of the agent gets its lock within 10 s.
 func TestIdleAgentsPingSeldom(t *testing.T) {

@@ -1,6 +1,8 @@
 // Package jepsen breaks real lockerd clusters on purpose, and checks what their clients were
 // told. Its command is jepsen/cmd/jx.
 //
+// Its names may change with each release.
+//
 // A run starts lockerd processes. Each has its own virtual host: a network namespace, and a file
 // system on a loop device. Clients work on locks, while the run injects faults. A seed determines
 // the schedule of the faults. At the end, the run heals all faults and checks the history.

@@ -1,5 +1,7 @@
 // Package pidprobe answers one question: has that process ended?
 //
+// Its names may change with each release.
+//
 // # What a process is
 //
 // Pids are reused. So a [Process] is identified by its pid, its start time and the boot id of

@@ -3,6 +3,8 @@
 // contains no locking logic. The only other package of this module that it imports is
 // internal/rules/jsonname.
 //
+// Its names may change with each release.
+//
 // This package is for those who write a client or a proxy. To take locks in a Go program, use
 // [github.com/lockerd/lockerd/client].
 //

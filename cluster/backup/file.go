@@ -1,6 +1,8 @@
 // Package backup saves the lock table to a file, and prepares a new cluster that continues from
 // such a file ([Restore]) or from the data of one surviving server ([Survivor]).
 //
+// Its names may change with each release.
+//
 // Restore and [Survivor.Recover] only put a table into a data directory. lockerd creates the
 // cluster at its next start, when it knows its address and the time.
 //

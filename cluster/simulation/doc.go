@@ -1,5 +1,7 @@
 // Package simulation searches for a breach of the rule that a lock moves only on evidence. It consists of tests.
 //
+// Its names may change with each release.
+//
 // Real servers, agents and clients run in virtual time, and so do the rules and the driver of lockersh: packages
 // holder, herd and keep. The kernels, the network, the container engines, the relay, the runner and package job are models.
 //

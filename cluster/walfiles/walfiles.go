@@ -1,6 +1,8 @@
 // Package walfiles lets a program keep the Raft log in segment files, which is the default of package cluster.
 // Import it for this effect.
 //
+// Its names may change with each release.
+//
 // It is separate because a dependency of raft-wal redirects the standard package log when it is imported. The
 // package lockertest runs a node inside a user's program, and so goes without it.
 package walfiles

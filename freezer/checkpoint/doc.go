@@ -1,5 +1,7 @@
 // Package checkpoint writes running processes to a file, and starts them from it again.
 //
+// Its names may change with each release.
+//
 //	report, err := checkpoint.Checkpoint(ctx, checkpoint.Order{
 //		Target: checkpoint.Tree(4711), File: "/var/jobs/render.ckpt"})
 //	...

@@ -1,6 +1,8 @@
 // Package farm runs a cluster of real lockerd processes on this host, for the system tests and for
 // measurements. It can kill, signal and disconnect the nodes.
 //
+// Its names may change with each release.
+//
 // A farm does not disturb other programs. Its data is in a temporary directory of its own. Its
 // nodes have loopback addresses and ports that no other program uses. The ports are outside
 // the range that the kernel gives to outgoing connections, so they are still free when a node

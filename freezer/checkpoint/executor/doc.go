@@ -1,6 +1,8 @@
 // Package executor carries out a cluster's checkpoint orders on this host: the actions
 // [ActionCheckpoint] and [ActionRestart].
 //
+// Its names may change with each release.
+//
 // # A checkpoint
 //
 // A checkpoint order names a process, or the lock that the process holds. It may also ask to

@@ -1,5 +1,7 @@
 // Package fencefile manages the files in which jobs find the fences of their locks.
 //
+// Its names may change with each release.
+//
 // A restored job still has its old environment. The fence in that environment belongs to an earlier
 // hold. The current fence is in a file, whose path is in the environment too. The path is made from
 // the lock's name, so it is the same on every host. Each host has its own file, however. If hosts
