@@ -9,11 +9,11 @@ type census struct {
 }
 
 func (s *Snapshot) census() census {
-	c := census{nodes: len(s.sessions), hosts: len(s.records), mutes: len(s.mutes), orders: len(s.orders.open)}
+	c := census{nodes: len(s.sessions), hosts: len(s.records), mutes: len(s.results.Mutes), orders: len(s.orders.open)}
 	for _, h := range s.histories {
 		c.addHistory(h)
 	}
-	for _, j := range s.results {
+	for _, j := range s.results.Results {
 		c.addResult(j)
 	}
 	for _, o := range s.sessions {
@@ -24,12 +24,7 @@ func (s *Snapshot) census() census {
 
 func (c *census) addHistory(h *history) {
 	c.histories++
-	c.runs += uint64(len(h.runs))
-	for _, run := range h.runsWithOnce() {
-		if run != nil {
-			c.runs++
-		}
-	}
+	c.runs += uint64(h.countRuns())
 }
 
 func (c *census) addResult(j *JobResult) {
@@ -39,6 +34,6 @@ func (c *census) addResult(j *JobResult) {
 
 // with completes the census of a reader's dropped items by the lists that the reader has kept in m.
 func (c census) with(m *Machine) census {
-	c.nodes, c.hosts, c.mutes, c.orders = len(m.sessions), len(m.records), len(m.results.mutes), len(m.orders.open)
+	c.nodes, c.hosts, c.mutes, c.orders = len(m.sessions), len(m.records), len(m.results.Mutes()), len(m.orders.open)
 	return c
 }

@@ -17,7 +17,10 @@ type Mute struct {
 }
 
 // Mutes returns the mutes. Some may have run out. The caller must not change the list.
-func (m *Machine) Mutes() []Mute { return m.results.mutes }
+func (m *Machine) Mutes() []Mute { return m.results.Mutes() }
+
+// Mutes returns the mutes. Some may have run out. The caller must not change the list.
+func (rs *results) Mutes() []Mute { return rs.mutes }
 
 // dismissal collects the outcome of a Dismiss.
 type dismissal struct {
@@ -41,16 +44,16 @@ func (m *Machine) dismissJobs(c schema.Dismiss) schema.Result {
 	if m.format < schema.FormatResults {
 		return refused(schema.ErrFormat.Error())
 	}
-	if c.Stated && m.selectsProven(c.Selection) {
+	if c.Stated && m.results.selectsProven(c.Selection) {
 		return refused("a selected job has proven its user, and you have only stated that name; prove your name: ask the node of your own host, or use a token, or a certificate from your site's CA")
 	}
 	d := &dismissal{Dismiss: c}
-	refusal := m.replaceMutes(d)
+	refusal := m.jobClerk().replaceMutes(d)
 	if refusal != "" {
 		return refused(refusal)
 	}
-	m.excuseSchedules(d)
-	m.dismissResults(d)
+	m.runClerk().excuseSchedules(d)
+	m.jobClerk().dismissResults(d)
 	slices.Sort(d.changed)
 	d.changed = slices.Compact(d.changed)
 	if len(d.changed) > 0 || c.For != 0 {
@@ -61,6 +64,7 @@ func (m *Machine) dismissJobs(c schema.Dismiss) schema.Result {
 	return schema.Result{Place: len(d.changed), Locks: locks.list, Owner: d.stranger}
 }
 
+// describe returns the text of the note about the dismissal.
 func (d *dismissal) describe() string {
 	text := fmt.Sprintf("failures %d, overdue %d", d.failures, d.overdue)
 	if d.User != "" {
@@ -78,14 +82,15 @@ func (d *dismissal) describe() string {
 	return text
 }
 
-func (m *Machine) replaceMutes(d *dismissal) (refusal string) {
+// replaceMutes ends the mutes that a dismissal covers, and adds its own. If there is no room, it changes no mute.
+func (k *jobClerk) replaceMutes(d *dismissal) (refusal string) {
 	var kept []Mute
 	var users share.Counts
-	for _, v := range m.results.mutes {
+	for _, v := range k.results.mutes {
 		wider := v.Prefix && !d.Prefix
 		within := d.Has(v.Lock, v.User) && d.HasName(v.Job) && !wider
 		switch {
-		case v.Until <= m.unix:
+		case v.Until <= k.unix:
 		case !within:
 			kept = append(kept, v)
 			users.Add(v.User, 1)
@@ -99,40 +104,40 @@ func (m *Machine) replaceMutes(d *dismissal) (refusal string) {
 		return "too many names are silenced: use a prefix, or end some silences with lockctl dismiss NAME"
 	}
 	if d.For != 0 {
-		kept = append(kept, Mute{d.Selection, d.By, m.unix + d.For})
+		kept = append(kept, Mute{d.Selection, d.By, k.unix + d.For})
 	}
-	m.results.mutes = kept
+	k.results.mutes = kept
 	return ""
 }
 
 // excuseSchedules makes the time of the selected schedules count from their last runs, whatever their results.
 // After a mute, it counts from the mute's end.
-func (m *Machine) excuseSchedules(d *dismissal) {
-	for _, old := range m.histories.unsorted() {
+func (k *runClerk) excuseSchedules(d *dismissal) {
+	for _, old := range k.histories.unsorted() {
 		if old.last == nil || !d.HasLock(old.name) {
 			continue
 		}
-		if d.Job != "" && !slices.ContainsFunc(m.Results(old.name), func(j *JobResult) bool { return j.once && j.Name == d.Job }) {
+		if d.Job != "" && !slices.ContainsFunc(k.results.of(old.name), func(j *JobResult) bool { return j.Scheduled() && j.Name == d.Job }) {
 			continue
 		}
-		h, s := *old, m.scheduleOf(old, m.unix)
-		overdue := s.IsOverdue(m.unix)
+		h, s := *old, k.scheduleOf(old, k.unix)
+		overdue := s.IsOverdue(k.unix)
 		selected := d.selects(h.name, s.User, overdue)
 		if !selected {
 			continue
 		}
 		if h.excused != schema.UntilNextRun {
-			h.excused = max(min(h.excused, m.unix), min(s.Ended, m.horizon(m.unix)))
+			h.excused = max(min(h.excused, k.unix), min(s.Ended, k.horizon(k.unix)))
 		}
 		switch {
 		case d.Retired:
 			h.excused = schema.UntilNextRun
 		case d.For != 0 && h.excused != schema.UntilNextRun:
-			h.excused = m.unix + d.For
-		case m.scheduleOf(&h, m.unix).IsOverdue(m.unix):
+			h.excused = k.unix + d.For
+		case k.scheduleOf(&h, k.unix).IsOverdue(k.unix):
 			h.excused = schema.UntilNextRun
 		}
-		m.histories.put(h)
+		k.histories.put(h)
 		if overdue {
 			d.overdue, d.changed = d.overdue+1, append(d.changed, h.name)
 		}
@@ -152,10 +157,11 @@ func lacksProgram(e schema.Exit) bool {
 	return status == notExecutable || status == notFound
 }
 
-func (m *Machine) dismissResults(d *dismissal) {
-	rs := &m.results
+// dismissResults closes the open failures of the selected jobs.
+func (k *jobClerk) dismissResults(d *dismissal) {
+	rs := k.results
 	var dismissed []schema.JobID
-	for _, old := range m.AllResults() {
+	for _, old := range k.results.all() {
 		if !d.HasName(old.Name) {
 			continue
 		}
@@ -175,7 +181,7 @@ func (m *Machine) dismissResults(d *dismissal) {
 	}
 	slices.SortFunc(dismissed, schema.JobID.Compare) // a ledger keeps the order of the closed failures
 	for _, id := range dismissed {
-		m.closeFailures(id, remedy{kind: byDismissal})
+		k.closeFailures(id, remedy{kind: byDismissal})
 	}
 	var kept []Forgotten
 	for _, f := range rs.forgotten {

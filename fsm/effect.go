@@ -60,11 +60,11 @@ func (m *Machine) effect(ask schema.Ask, c schema.Command) schema.Result {
 	case schema.Forget:
 		return m.forget(c)
 	case schema.OrderOpen:
-		return m.orderOpen(ask, c)
+		return m.orderClerk().orderOpen(ask, c)
 	case schema.OrderReport:
-		return m.orderReport(c)
+		return m.reportOrder(c)
 	case schema.OrderEnd:
-		return m.orderEnd(c)
+		return m.endOrder(c)
 	case schema.SetSlots:
 		return m.setSlots(c)
 	case schema.Reserve:
@@ -131,7 +131,7 @@ func (m *Machine) effect(ask schema.Ask, c schema.Command) schema.Result {
 	case schema.Dismiss:
 		return m.dismissJobs(c)
 	case schema.Reopen:
-		return m.reopen(c)
+		return m.jobClerk().reopen(c)
 	}
 	return refused(noRule)
 }

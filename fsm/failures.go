@@ -12,10 +12,11 @@ const (
 	seenWithin        = schema.Millis(60_000)
 	statusInterrupted = 130
 
-	// These are the bounds of a ledger's two lists.
-	maxOpenFailures   = 4
-	maxClosedRequests = 16
+	maxClosedRequests = 16 // of a ledger
 )
+
+// maxOpenFailures limits the entries of a ledger. Further failures share an entry.
+const maxOpenFailures = 4
 
 // opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
 func (r *JobRun) opens() bool {
@@ -32,13 +33,13 @@ func (r *JobRun) isNews() bool {
 const formatStatuses = 15
 
 // owesStatus reports whether a run without a verdict is an open failure.
-func (m *Machine) owesStatus(r *JobRun) bool {
-	return m.format >= formatStatuses && r.Call.Name != "" && r.Cause.Class() != schema.Resumed
+func (k *jobClerk) owesStatus(r *JobRun) bool {
+	return k.format >= formatStatuses && r.Call.Name != "" && r.Cause.Class() != schema.Resumed
 }
 
 // opens is JobRun.opens with the rule of formatStatuses.
-func (m *Machine) opens(r *JobRun) bool {
-	lacksStatus := r.Verdict() == schema.VerdictUnknown && m.owesStatus(r) && r.isNews()
+func (k *jobClerk) opens(r *JobRun) bool {
+	lacksStatus := r.Verdict() == schema.VerdictUnknown && k.owesStatus(r) && r.isNews()
 	return r.opens() || lacksStatus
 }
 
@@ -52,7 +53,7 @@ type remedyKind uint8
 
 const (
 	bySuccess    remedyKind = iota
-	byCleanEnd              // see Machine.endsCleanly
+	byCleanEnd              // see jobClerk.endsCleanly
 	byReturn                // a spare asks again; the run has only the facts of its call
 	byRestore               // the run has continued from a checkpoint
 	bySave                  // the run has ended with a checkpoint
@@ -103,13 +104,13 @@ func sequelRemedy(run *JobRun, restored bool) (r remedy, exists bool) {
 
 // endsCleanly reports whether the holder has come to its own end, and has told no result. Only a named job can die,
 // so any end of another job's process will do.
-func (m *Machine) endsCleanly(r *JobRun) bool {
-	if !r.strict || r.Verdict() != schema.VerdictUnknown || m.owesStatus(r) {
+func (k *jobClerk) endsCleanly(r *JobRun) bool {
+	if !r.strict || r.Verdict() != schema.VerdictUnknown || k.owesStatus(r) {
 		return false
 	}
 	released := r.Cause == schema.CauseOwner && r.Exit == schema.ExitUnknown
 	if r.Call.Name == "" {
-		return m.hasLedger(r) && (released || r.Cause == schema.CauseProcessGone)
+		return k.hasLedger(r) && (released || r.Cause == schema.CauseProcessGone)
 	}
 	return released || r.Exit == schema.ExitLeft
 }
@@ -200,8 +201,8 @@ func shorten(open []openFailure) []openFailure {
 	return join(joinable[0], joinable[1])
 }
 
-func (m *Machine) hasLedger(run *JobRun) bool {
-	return m.format >= schema.FormatLedger && run.Call.Stated()
+func (k *jobClerk) hasLedger(run *JobRun) bool {
+	return k.format >= schema.FormatLedger && run.Call.Stated()
 }
 
 // entries returns the job's ledger, which may be empty.
@@ -236,15 +237,15 @@ func (j *JobResult) setOpenFailures(open []openFailure) {
 }
 
 // addFailure opens a failure if the run is one. The caller must call trimResults.
-func (m *Machine) addFailure(id schema.JobID, run *JobRun) {
-	if !m.opens(run) {
+func (k *jobClerk) addFailure(id schema.JobID, run *JobRun) {
+	if !k.opens(run) {
 		return
 	}
-	j := m.results.get(id)
-	if m.isLatest(run, j.Last) {
+	j := k.results.get(id)
+	if k.isLatest(run, j.Last) {
 		j.Last = run
 	}
-	if m.hasLedger(run) {
+	if k.hasLedger(run) {
 		open := append(j.openFailures(), failureOf(run))
 		slices.SortStableFunc(open, func(a, b openFailure) int { return cmp.Compare(a.last.steadyEnd, b.last.steadyEnd) })
 		if len(open) > maxOpenFailures {
@@ -254,22 +255,22 @@ func (m *Machine) addFailure(id schema.JobID, run *JobRun) {
 	} else {
 		j.countFailure(run)
 	}
-	m.results.put(j)
+	k.results.put(j)
 }
 
 // isLatest is false for a run whose status has come after the end of another run, which may be nil.
-func (m *Machine) isLatest(run, other *JobRun) bool {
-	return !m.hasLedger(run) || other == nil || other.steadyEnd <= run.steadyEnd
+func (k *jobClerk) isLatest(run, other *JobRun) bool {
+	return !k.hasLedger(run) || other == nil || other.steadyEnd <= run.steadyEnd
 }
 
 // closeFailures applies a remedy to one result, and reports whether it has closed a failure.
-func (m *Machine) closeFailures(id schema.JobID, r remedy) bool {
-	j := m.results.get(id)
+func (k *jobClerk) closeFailures(id schema.JobID, r remedy) bool {
+	j := k.results.get(id)
 	failure, before := j.Failure, j.Failures
 	var closed []openFailure
 	switch {
 	case failure == nil:
-	case m.hasLedger(failure):
+	case k.hasLedger(failure):
 		closed = j.closeEntries(r)
 	default:
 		j.closeCounted(r)
@@ -277,13 +278,13 @@ func (m *Machine) closeFailures(id schema.JobID, r remedy) bool {
 	if j.Failures == before {
 		return false
 	}
-	m.results.put(j)
+	k.results.put(j)
 	if r.isFinal() && len(closed) > 0 {
-		m.results.rememberClosed(id.Summary(), closed)
+		k.results.rememberClosed(id.Summary(), closed)
 	}
-	isCleanEnd := r.kind == byCleanEnd || r.kind == byNewGrant && m.endsCleanly(r.run)
+	isCleanEnd := r.kind == byCleanEnd || r.kind == byNewGrant && k.endsCleanly(r.run)
 	if isCleanEnd && j.Failure == nil && !failure.Job.Reports {
-		m.results.expectNoFirstSuccess(id.Summary())
+		k.results.expectNoFirstSuccess(id.Summary())
 	}
 	return true
 }

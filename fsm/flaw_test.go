@@ -155,19 +155,19 @@ func TestReadingBackNoticesWhatARestoreWouldLack(t *testing.T) {
 		p.mustApply(t, schema.Ask{Node: 1, Seq: 1}, schema.Dismiss{Selection: schema.Selection{Lock: "x"}, For: 1000})
 		s, failed := p.running.Snapshot(), &JobRun{}
 		s.histories = []*history{{name: "a"}, {name: "b"}}
-		s.results = []*JobResult{{JobID: schema.JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
+		s.results.Results = []*JobResult{{JobID: schema.JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
 		return s
 	}
 	for lost, change := range map[string]func(*Snapshot){
 		"nothing":           func(*Snapshot) {},
 		"a history":         func(s *Snapshot) { s.histories = s.histories[1:] },
 		"a history's name":  func(s *Snapshot) { s.histories[1].name = "a" },
-		"a result":          func(s *Snapshot) { s.results = nil },
-		"a result's run":    func(s *Snapshot) { s.results[0].Failure = nil },
-		"a failure":         func(s *Snapshot) { s.results[0].Failures-- },
+		"a result":          func(s *Snapshot) { s.results.Results = nil },
+		"a result's run":    func(s *Snapshot) { s.results.Results[0].Failure = nil },
+		"a failure":         func(s *Snapshot) { s.results.Results[0].Failures-- },
 		"an answer":         func(s *Snapshot) { s.sessions[0].answers = nil },
 		"a host":            func(s *Snapshot) { s.records = nil },
-		"a silenced job":    func(s *Snapshot) { s.mutes = nil },
+		"a silenced job":    func(s *Snapshot) { s.results.Mutes = nil },
 		"the cap of a pool": func(s *Snapshot) { s.pools[0].PerUser = 0 },
 	} {
 		written := table()

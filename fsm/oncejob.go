@@ -11,7 +11,7 @@ import (
 // maxOnceJobs limits the job names of one schedule.
 const maxOnceJobs = 1024
 
-// readOnceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
+// onceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
 type onceRuns struct{ last, good *schema.Run }
 
 func (o *onceRuns) note(run *schema.Run) {
@@ -39,19 +39,19 @@ type onceJob struct {
 
 // onceName returns the name that tells a request's job from the others under its lock, or "". An implied name
 // does not: a crontab may get its job name on one host after the other, and the job must still run once.
-func (m *Machine) onceName(c schema.Call, implied bool) string {
-	if m.format < schema.FormatOnceJobs || implied {
+func (k *runClerk) onceName(c schema.Call, implied bool) string {
+	if k.format < schema.FormatOnceJobs || implied {
 		return ""
 	}
 	return c.Name
 }
 
-func (m *Machine) onceNameOfRequest(a *schema.Acquire) string {
-	return m.onceName(a.Call, a.ImpliedName)
+func (k *runClerk) onceNameOfRequest(a *schema.Acquire) string {
+	return k.onceName(a.Call, a.ImpliedName)
 }
 
-func (m *Machine) onceNameOfHold(h *schema.Hold) string {
-	return m.onceName(h.Call, h.Details().ImpliedName)
+func (k *runClerk) onceNameOfHold(h *schema.Hold) string {
+	return k.onceName(h.Call, h.Details().ImpliedName)
 }
 
 func mayBeSameJob(a, b string) bool { return a == "" || b == "" || a == b }
@@ -70,8 +70,8 @@ func (h *history) findJob(name string) int {
 }
 
 // runFor returns the latest ended run that may skip a request, or nil.
-func (m *Machine) runFor(h *history, a *schema.Acquire) *schema.Run {
-	name := m.onceNameOfRequest(a)
+func (k *runClerk) runFor(h *history, a *schema.Acquire) *schema.Run {
+	name := k.onceNameOfRequest(a)
 	if name == "" {
 		return onceRuns{h.last, h.good}.counting(a)
 	}
@@ -86,11 +86,11 @@ func (m *Machine) runFor(h *history, a *schema.Acquire) *schema.Run {
 }
 
 // noteOnce adds a run with Once, or its late status.
-func (m *Machine) noteOnce(h *history, run *schema.Run) {
+func (k *runClerk) noteOnce(h *history, run *schema.Run) {
 	all := onceRuns{h.last, h.good}
 	all.note(run)
 	h.last, h.good = all.last, all.good
-	if m.format < schema.FormatOnceJobs {
+	if k.format < schema.FormatOnceJobs {
 		return
 	}
 	if run.JobName == "" {
@@ -102,43 +102,43 @@ func (m *Machine) noteOnce(h *history, run *schema.Run) {
 }
 
 // admitJob makes sure that a schedule can remember the runs of a request's job, or returns the reason to refuse it.
-func (m *Machine) admitJob(lock, name string) (refusal string) {
-	h := m.histories.get(lock)
+func (k *runClerk) admitJob(lock, name string) (refusal string) {
+	h := k.histories.get(lock)
 	if name == "" || h.findJob(name) >= 0 {
 		return ""
 	}
-	if m.roomForJob(&h) != "" {
-		m.sweepJobs(&h)
+	if k.roomForJob(&h) != "" {
+		k.sweepJobs(&h)
 	}
-	refusal = m.roomForJob(&h)
+	refusal = k.roomForJob(&h)
 	if refusal == "" {
 		h.jobs = append(slices.Clip(h.jobs), onceJob{name: name})
-		m.histories.put(h)
+		k.histories.put(h)
 	}
 	return refusal
 }
 
 // sweepForJob sweeps all schedules if a request's job is new, and lacks room. That may forget the request's own schedule.
-func (m *Machine) sweepForJob(a *schema.Acquire) {
-	h, name := m.histories.get(a.Locks[0]), m.onceNameOfRequest(a)
-	if name != "" && h.findJob(name) < 0 && m.roomForJob(&h) != "" && m.now >= m.histories.nextSweep {
-		if m.memory != 0 { // without shares, snapshots do not keep this time
-			m.histories.nextSweep = m.now + sweepEvery
+func (k *runClerk) sweepForJob(a *schema.Acquire) {
+	h, name := k.histories.get(a.Locks[0]), k.onceNameOfRequest(a)
+	if name != "" && h.findJob(name) < 0 && k.roomForJob(&h) != "" && k.now >= k.histories.nextSweep {
+		if k.memory != 0 { // without shares, snapshots do not keep this time
+			k.histories.nextSweep = k.now + sweepEvery
 		}
-		m.sweepSchedules()
+		k.sweepSchedules()
 	}
 }
 
-func (m *Machine) roomForJob(h *history) (refusal string) {
-	hs := &m.histories
+func (k *runClerk) roomForJob(h *history) (refusal string) {
+	hs := k.histories
 	switch {
 	case len(h.jobs) == 0:
 		return ""
 	case len(h.jobs) >= maxOnceJobs:
 		return fmt.Sprintf("%d other jobs use --once under the lock %s within its window: use more locks, or a shorter window", maxOnceJobs, wire.Brief(h.name))
-	case m.memory == 0 && hs.schedules() >= schema.MaxSchedules:
+	case k.memory == 0 && hs.schedules() >= schema.MaxSchedules:
 		return fmt.Sprintf("the cluster remembers %d other names of --once: use fewer names or shorter windows", schema.MaxSchedules)
-	case m.memory != 0 && !hs.users.Fits(h.user, 1, int64(m.scheduleBound())):
+	case k.memory != 0 && !hs.users.Fits(h.user, 1, int64(k.scheduleBound())):
 		return hs.users.Refusal("names of --once", h.user, "use fewer job names or shorter windows")
 	}
 	return ""
@@ -146,51 +146,48 @@ func (m *Machine) roomForJob(h *history) (refusal string) {
 
 // sweepJobs forgets the jobs of a schedule whose windows have passed, and that neither hold nor want its lock.
 // It changes h, and stores it.
-func (m *Machine) sweepJobs(h *history) {
+func (k *runClerk) sweepJobs(h *history) {
 	active := make(map[string]bool)
-	if l := m.locks.get(h.name); l != nil {
-		if l.holders.head != nil {
-			active[m.onceNameOfHold(l.holders.head.claim.hold)] = true
-		}
-		if l.once != nil {
-			for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.Rank()) {
-				active[m.onceNameOfRequest(&s.claim.wait.Request)] = true
-			}
-		}
+	holder, waiters := k.table.OnceClaims(h.name)
+	if holder != nil {
+		active[k.onceNameOfHold(holder)] = true
+	}
+	for _, w := range waiters {
+		active[k.onceNameOfRequest(&w.Request)] = true
 	}
 	h.jobs = slices.DeleteFunc(slices.Clone(h.jobs), func(j onceJob) bool {
-		return !active[j.name] && (j.last == nil || j.last.At.Until(m.ago(0)) >= h.window)
+		return !active[j.name] && (j.last == nil || j.last.At.Until(k.ago(0)) >= h.window)
 	})
 	if len(h.jobs) == 0 {
 		h.jobs = nil
 	}
-	m.histories.put(*h)
+	k.histories.put(*h)
 }
 
 // rememberedName returns the JobName for the run of a hold. Only a request from before FormatOnceJobs can lack its
 // place in the schedule. If there is no room either, its run counts for all jobs, as it did then.
-func (m *Machine) rememberedName(h *schema.Hold) string {
-	name := m.onceNameOfHold(h)
-	if m.admitJob(h.Locks[0], name) != "" {
+func (k *runClerk) rememberedName(h *schema.Hold) string {
+	name := k.onceNameOfHold(h)
+	if k.admitJob(h.Locks[0], name) != "" {
 		return ""
 	}
 	return name
 }
 
 // beginOnceJobs lets the earlier runs count for all jobs, because their names are unknown.
-func (m *Machine) beginOnceJobs() {
-	for _, old := range m.histories.unsorted() {
+func (k *runClerk) beginOnceJobs() {
+	for _, old := range k.histories.unsorted() {
 		h := *old
 		h.unnamed = onceRuns{h.last, h.good}
-		m.histories.put(h)
+		k.histories.put(h)
 	}
 }
 
 // runExit returns Result.RunExit for a request that is skipped because of an ended run.
-func (m *Machine) runExit(run *schema.Run) schema.Exit {
+func (k *runClerk) runExit(run *schema.Run) schema.Exit {
 	status, _ := run.Exit.Status()
 	switch {
-	case m.format < schema.FormatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == schema.VerdictSucceeded:
+	case k.format < schema.FormatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == schema.VerdictSucceeded:
 		return schema.ExitUnknown
 	case run.Exit.Accepted(): // the holder says that the work is done, although its hold was ending
 		return schema.ExitUnknown

@@ -25,8 +25,8 @@ func tableWithOnceJobs(t testing.TB) *Machine {
 		{Command: onceRequest("vacuum")}, {Command: schema.Release{Fence: 2, Exit: schema.Exited(3)}}, {Command: onceRequest("backup")},
 	}})
 	mustCheck(t, m)
-	if h := m.histories.get("db"); h.unnamed.good == nil || len(h.jobs) != 2 || h.jobs[0].last == nil {
-		t.Fatalf("the schedule is %+v", h)
+	if runs := m.Runs("db"); len(runs) != 2 || runs[0].JobName != "" || runs[1].JobName != "vacuum" || m.Hold(3) == nil {
+		t.Fatalf("the runs are %+v, and the holders %+v", runs, m.Holders("db"))
 	}
 	return m
 }
@@ -57,7 +57,7 @@ func TestJobNamesOfOnceCountForTheirUsersShare(t *testing.T) {
 		return a
 	}
 	i := 0
-	for ; i <= b.m.scheduleBound(); i++ {
+	for ; i <= int(share.Bound(share.Schedules, b.m.memory)); i++ {
 		a := request(i)
 		r := b.do(a)
 		if r.Code != schema.Granted {
@@ -65,7 +65,7 @@ func TestJobNamesOfOnceCountForTheirUsersShare(t *testing.T) {
 		}
 		b.do(schema.Release{Fence: r.Fence, Exit: schema.Exited(0)})
 	}
-	if i > b.m.scheduleBound() {
+	if i > int(share.Bound(share.Schedules, b.m.memory)) {
 		t.Fatalf("the table remembers %d jobs, which is more than its bound", i)
 	}
 	b.wantOpen("")
@@ -130,7 +130,8 @@ func TestResultsWithoutAJobNameAreEvictedFirst(t *testing.T) {
 		named := jobRequest("ann", "backup", "db")
 		named.Call = schema.Call{Name: "backup", Digest: 7}
 		b.run(named, 0, schema.Exited(0))
-		for i := range share.CallResultBytes(b.m.memory)/resultSize + 1 {
+		const leastResult = 700 // bytes
+		for i := range share.CallResultBytes(b.m.memory)/leastResult + 1 {
 			record := jobRequest("ann", "import", fmt.Sprint("record/", i))
 			record.Call.Digest = 1
 			b.run(record, 0, schema.Exited(uint8(i%2)))

@@ -1,28 +1,33 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func (m *Machine) checkOrders() error {
-	l := &m.orders
+func (m *Machine) checkOrders() error { return m.orderClerk().checkAll(m.floor != 0) }
+
+// checkAll verifies the invariants I14 to I17. A recovered table has skipped some ids.
+func (k *orderClerk) checkAll(isRecovered bool) error {
+	l := k.orders
 	if len(l.open) > schema.MaxOpenOrders || len(l.closed) > schema.MaxClosed {
 		return fmt.Errorf("I14: %d orders are open, and %d closed ones remembered", len(l.open), len(l.closed))
 	}
 	ended := uint64(l.last) - uint64(len(l.open))
-	if m.floor != 0 {
-		ended = 0 // Recover has skipped ids
+	if isRecovered {
+		ended = 0
 	}
 	if l.endedCount() < uint64(len(l.closed)) || l.endedCount() < ended || l.endedCount() > uint64(l.last) {
 		return fmt.Errorf("I14: %d orders have ended, of %d", l.endedCount(), l.last)
 	}
 	ids := make(map[schema.OrderID]bool)
 	nonces := make(map[[16]byte]bool)
-	last := schema.OrderID(0)
+	last, nodes := schema.OrderID(0), nodeList(k.table.Nodes())
 	for i, list := range [...][]*schema.Order{l.open, l.closed} {
 		parts := 0
 		for _, o := range list {
@@ -36,7 +41,7 @@ func (m *Machine) checkOrders() error {
 			}
 			last, ids[o.ID], nonces[o.Nonce] = o.ID, true, true
 			parts += len(o.Parts)
-			if err := m.checkOrder(o); err != nil {
+			if err := k.checkOrder(o, nodes); err != nil {
 				return err
 			}
 		}
@@ -49,7 +54,19 @@ func (m *Machine) checkOrders() error {
 	return nil
 }
 
-func (m *Machine) checkOrder(o *schema.Order) error {
+// nodeList is sorted by incarnation.
+type nodeList []schema.Node
+
+// find returns nil for a node that is gone.
+func (list nodeList) find(n schema.Incarnation) *schema.Node {
+	i, found := slices.BinarySearchFunc(list, n, func(v schema.Node, n schema.Incarnation) int { return cmp.Compare(v.Incarnation, n) })
+	if !found {
+		return nil
+	}
+	return &list[i]
+}
+
+func (k *orderClerk) checkOrder(o *schema.Order, nodes nodeList) error {
 	c := schema.OrderOpen{Nonce: o.Nonce, By: o.By, Action: o.Action, Spec: o.Spec, AllNodes: true, Timeout: o.Timeout, Within: o.Within, Fence: o.Fence, ReleaseLock: o.ReleaseLock}
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("I14: order %d: %w", o.ID, err)
@@ -58,28 +75,28 @@ func (m *Machine) checkOrder(o *schema.Order) error {
 		return fmt.Errorf("I15: order %d has %d parts, state %v and reason %v", o.ID, len(o.Parts), o.State, o.Reason)
 	}
 	for _, at := range [...]schema.Millis{o.Opened, o.Went, o.First, o.Frozen, o.Ended, o.Closed} {
-		if at > m.now {
+		if at > k.now {
 			return fmt.Errorf("I17: order %d has a timestamp in the future", o.ID)
 		}
 	}
-	if at, ok := o.Deadline(); ok && at <= m.now {
+	if at, ok := o.Deadline(); ok && at <= k.now {
 		return fmt.Errorf("I17: order %d should have ended at %d", o.ID, at)
 	}
 	if !stateFitsParts(o) {
 		return fmt.Errorf("I15: order %d is %v, which does not fit the states of its parts", o.ID, o.State)
 	}
 	if !o.IsOver() {
-		if o.Fence != 0 && m.holds.byKey.get(uint64(o.Fence)) == nil {
+		if o.Fence != 0 && !k.table.HasHold(o.Fence) {
 			return fmt.Errorf("I16: order %d depends on a hold that has ended", o.ID)
 		}
-		if s := m.session(o.Requester); o.Requester != 0 && (s == nil || s.node.Away) {
+		if s := nodes.find(o.Requester); o.Requester != 0 && (s == nil || s.Away) {
 			return fmt.Errorf("I16: the requester of order %d is disconnected or gone", o.ID)
 		}
 	}
-	return m.checkParts(o)
+	return checkOrderParts(o, nodes)
 }
 
-func (m *Machine) checkParts(o *schema.Order) error {
+func checkOrderParts(o *schema.Order, all nodeList) error {
 	nodes, names := make(map[schema.Incarnation]bool), make(map[string]bool)
 	for _, p := range o.Parts {
 		if nodes[p.Node] || names[p.Name] || p.Name == "" {
@@ -89,7 +106,7 @@ func (m *Machine) checkParts(o *schema.Order) error {
 		if (p.State == schema.PartThawed) != (p.Cause != schema.ThawNone) {
 			return fmt.Errorf("I15: order %d: %s is %v by cause %v", o.ID, wire.Brief(p.Name), p.State, p.Cause)
 		}
-		if err := m.checkPart(o, p); err != nil {
+		if err := checkOrderPart(o, p, all); err != nil {
 			return fmt.Errorf("I16: order %d: %s: %w", o.ID, wire.Brief(p.Name), err)
 		}
 	}
@@ -101,20 +118,20 @@ var (
 	errPartAway = errors.New("the node is disconnected or replaced, but the order has not ended")
 )
 
-// checkPart verifies that a part agrees with the state of its node: connected, disconnected,
+// checkOrderPart verifies that a part agrees with the state of its node: connected, disconnected,
 // replaced or gone.
-func (m *Machine) checkPart(o *schema.Order, p *schema.OrderPart) error {
-	s := m.session(p.Node)
+func checkOrderPart(o *schema.Order, p *schema.OrderPart, nodes nodeList) error {
+	s := nodes.find(p.Node)
 	switch {
 	case s == nil && !isFinal(p.State):
 		return errPartGone
 	case s == nil || o.IsOver():
 		return nil
-	case s.node.Away || s.node.Name != p.Name:
+	case s.Away || s.Name != p.Name:
 		return errPartAway
 	}
-	for _, other := range m.sessions {
-		if other.node.Name == p.Name && other.node.Incarnation > p.Node {
+	for _, other := range nodes {
+		if other.Name == p.Name && other.Incarnation > p.Node {
 			return errPartAway
 		}
 	}

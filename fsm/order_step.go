@@ -11,25 +11,25 @@ import (
 // editOrder replaces an open order with a copy, and returns the copy. Orders are immutable once
 // they are published, so the caller may change the copy only until an event or a snapshot refers to
 // it.
-func (m *Machine) editOrder(o *schema.Order) *schema.Order {
+func (k *orderClerk) editOrder(o *schema.Order) *schema.Order {
 	updated := *o
 	updated.Parts = slices.Clone(o.Parts)
-	m.orders.open[slices.Index(m.orders.open, o)] = &updated
+	k.orders.open[slices.Index(k.orders.open, o)] = &updated
 	return &updated
 }
 
 // orderReport applies a node's report. A report changes nothing if it is repeated, if it
 // arrives after a later one, or if its order is closed.
-func (m *Machine) orderReport(c schema.OrderReport) schema.Result {
-	o := m.orders.find(c.Order)
+func (k *orderClerk) orderReport(c schema.OrderReport) (changed bool) {
+	o := k.orders.find(c.Order)
 	if o == nil {
-		return schema.Result{}
+		return false
 	}
 	i := o.PartIndex(c.Node)
 	if i < 0 || isFinal(o.Parts[i].State) || c.State <= o.Parts[i].State {
-		return schema.Result{}
+		return false
 	}
-	o = m.editOrder(o)
+	o = k.editOrder(o)
 	p := *o.Parts[i]
 	p.State, p.Cause = c.State, c.Cause
 	if c.Text != "" {
@@ -39,33 +39,32 @@ func (m *Machine) orderReport(c schema.OrderReport) schema.Result {
 		p.Took = c.Took
 	}
 	o.Parts[i] = &p
-	m.advance(o, &p)
-	m.grantWaiters()
-	return schema.Result{}
+	k.advance(o, &p)
+	return true
 }
 
 // advance updates the state of an order after the state of its part p has changed.
-func (m *Machine) advance(o *schema.Order, p *schema.OrderPart) {
+func (k *orderClerk) advance(o *schema.Order, p *schema.OrderPart) {
 	switch {
 	case o.IsOver():
-		m.closeIfDone(o)
+		k.closeIfDone(o)
 	case p.State == schema.PartFailed:
-		m.endOrder(o, schema.OrderFailed, p.Name, p.Text)
+		k.endOrder(o, schema.OrderFailed, p.Name, p.Text)
 	case p.State == schema.PartThawed:
 		reason, text := reasonOf(p.Cause)
-		m.endOrder(o, reason, p.Name, text)
+		k.endOrder(o, reason, p.Name, text)
 	case p.State == schema.PartFrozen && o.State == schema.OrderPreparing:
-		m.endOrder(o, schema.OrderFailed, p.Name, "it has not waited for the others")
+		k.endOrder(o, schema.OrderFailed, p.Name, "it has not waited for the others")
 	case p.State == schema.PartReady && allPartsAre(o, schema.PartReady, schema.PartReady):
-		o.State, o.Went = schema.OrderFreezing, m.now
-		m.orderEvent(schema.EventOrderFreezing, o)
+		o.State, o.Went = schema.OrderFreezing, k.now
+		k.orderEvent(schema.EventOrderFreezing, o)
 	case p.State == schema.PartFrozen:
 		if !slices.ContainsFunc(o.Parts, func(q *schema.OrderPart) bool { return q != p && q.State == schema.PartFrozen }) {
-			o.First = m.now
+			o.First = k.now
 		}
 		if allPartsAre(o, schema.PartFrozen, schema.PartFrozen) {
-			o.State, o.Frozen = schema.OrderFrozen, m.now
-			m.orderEvent(schema.EventOrderFrozen, o)
+			o.State, o.Frozen = schema.OrderFrozen, k.now
+			k.orderEvent(schema.EventOrderFrozen, o)
 		}
 	}
 }
@@ -88,46 +87,44 @@ func reasonOf(c schema.ThawCause) (schema.OrderReason, string) {
 	return schema.OrderFailed, "it was thawed before the order had ended"
 }
 
-func (m *Machine) orderEnd(c schema.OrderEnd) schema.Result {
-	o := m.orders.find(c.Order)
+// orderEnd ends an order for a user. It also reports whether the order was still open.
+func (k *orderClerk) orderEnd(c schema.OrderEnd) (_ schema.Result, wasOpen bool) {
+	o := k.orders.find(c.Order)
 	switch {
 	case o != nil:
-		m.endOrder(m.editOrder(o), c.Reason, c.By, "")
-		m.grantWaiters()
-	case c.Order > m.orders.last:
-		return refused(fmt.Sprintf("there is no order %d", c.Order))
+		k.endOrder(k.editOrder(o), c.Reason, c.By, "")
+	case c.Order > k.orders.last:
+		return schema.Refusal(fmt.Sprintf("there is no order %d", c.Order)), false
 	}
-	return schema.Result{Order: c.Order}
+	return schema.Result{Order: c.Order}, o != nil
 }
 
 // endOrder ends an order, so that its nodes thaw. If the order has already ended, it keeps its
 // first reason. o must be a copy made by editOrder.
-func (m *Machine) endOrder(o *schema.Order, reason schema.OrderReason, who, text string) {
+func (k *orderClerk) endOrder(o *schema.Order, reason schema.OrderReason, who, text string) {
 	if !o.IsOver() {
-		o.State, o.Ended, o.Reason, o.Who, o.Text = schema.OrderThawing, m.now, reason, who, text
-		m.orders.ended[reason]++
-		m.orderEvent(schema.EventOrderEnded, o)
+		o.State, o.Ended, o.Reason, o.Who, o.Text = schema.OrderThawing, k.now, reason, who, text
+		k.orders.ended[reason]++
+		k.orderEvent(schema.EventOrderEnded, o)
 	}
-	m.closeIfDone(o)
+	k.closeIfDone(o)
 }
 
 // closeIfDone closes an ended order if every node has thawed or failed, so that nothing is
 // frozen any more.
-func (m *Machine) closeIfDone(o *schema.Order) {
+func (k *orderClerk) closeIfDone(o *schema.Order) {
 	if !allPartsAre(o, schema.PartFailed, schema.PartThawed) {
 		return
 	}
 	// Change a copy, since earlier events point to o.
 	done := *o
-	done.State, done.Closed = schema.OrderClosed, m.now
-	i := slices.Index(m.orders.open, o)
-	m.orders.open = slices.Delete(m.orders.open, i, i+1)
-	m.orders.remember(&done)
-	m.orderEvent(schema.EventOrderClosed, &done)
+	done.State, done.Closed = schema.OrderClosed, k.now
+	i := slices.Index(k.orders.open, o)
+	k.orders.open = slices.Delete(k.orders.open, i, i+1)
+	k.orders.remember(&done)
+	k.orderEvent(schema.EventOrderClosed, &done)
 	if done.ReleaseLock {
-		if cl := m.holds.byKey.get(uint64(done.Fence)); cl != nil {
-			m.endHold(cl, schema.CauseOrder, done.By)
-		}
+		k.table.EndHold(done.Fence, done.By)
 	}
 }
 
@@ -147,36 +144,36 @@ func (l *orders) remember(o *schema.Order) {
 
 // eachOrder calls f(o) for each open order o where concerns(o) is true, lowest id first.
 // f may end other orders.
-func (m *Machine) eachOrder(concerns func(*schema.Order) bool, f func(*schema.Order)) {
-	if !slices.ContainsFunc(m.orders.open, concerns) {
+func (k *orderClerk) eachOrder(concerns func(*schema.Order) bool, f func(*schema.Order)) {
+	if !slices.ContainsFunc(k.orders.open, concerns) {
 		return // nearly always
 	}
-	for _, o := range slices.Clone(m.orders.open) {
-		if now := m.orders.find(o.ID); now != nil && concerns(now) {
+	for _, o := range slices.Clone(k.orders.open) {
+		if now := k.orders.find(o.ID); now != nil && concerns(now) {
 			f(now)
 		}
 	}
 }
 
 // expireOrders ends the orders whose deadline has come, sorted by id.
-func (m *Machine) expireOrders() {
+func (k *orderClerk) expireOrders() {
 	due := func(o *schema.Order) bool {
 		at, ok := o.Deadline()
-		return ok && at <= m.now
+		return ok && at <= k.now
 	}
-	m.eachOrder(due, func(o *schema.Order) {
+	k.eachOrder(due, func(o *schema.Order) {
 		reason, text := schema.OrderDeadline, ""
 		switch end, timed := schema.Expiry(o.Went, o.Timeout); {
 		case o.State == schema.OrderPreparing:
 			reason, text = schema.OrderFailed, missingParts(o, schema.PartReady, "not ready", schema.OrderPrepare)
-		case o.State == schema.OrderFreezing && (!timed || end > m.now):
+		case o.State == schema.OrderFreezing && (!timed || end > k.now):
 			what := "not frozen"
 			if o.Within != 0 {
 				what = "not done"
 			}
 			reason, text = schema.OrderFailed, missingParts(o, schema.PartFrozen, what, o.FreezeTime())
 		}
-		m.endOrder(m.editOrder(o), reason, "", text)
+		k.endOrder(k.editOrder(o), reason, "", text)
 	})
 }
 
@@ -203,14 +200,14 @@ func missingParts(o *schema.Order, state schema.PartState, what string, within s
 }
 
 // holdEnded ends the orders that belong to a hold that has ended.
-func (m *Machine) holdEnded(f schema.Fence) {
+func (k *orderClerk) holdEnded(f schema.Fence) {
 	under := func(o *schema.Order) bool { return o.Fence == f && !o.IsOver() }
-	m.eachOrder(under, func(o *schema.Order) { m.endOrder(m.editOrder(o), schema.OrderLock, "", "") })
+	k.eachOrder(under, func(o *schema.Order) { k.endOrder(k.editOrder(o), schema.OrderLock, "", "") })
 }
 
 // nodeLost ends the orders that need a node which is disconnected, or has gone. A disconnected node
 // may still be frozen, so its part stays open until the node reports the thaw or is gone.
-func (m *Machine) nodeLost(n schema.Node, reason schema.OrderReason) {
+func (k *orderClerk) nodeLost(n schema.Node, reason schema.OrderReason) {
 	gone := reason == schema.OrderNodeGone
 	needs := func(o *schema.Order) bool {
 		p := o.Part(n.Incarnation)
@@ -218,11 +215,11 @@ func (m *Machine) nodeLost(n schema.Node, reason schema.OrderReason) {
 		involved := p != nil || o.Requester == n.Incarnation
 		return abandonsPart || involved && !o.IsOver()
 	}
-	m.eachOrder(needs, func(o *schema.Order) {
-		o = m.editOrder(o)
+	k.eachOrder(needs, func(o *schema.Order) {
+		o = k.editOrder(o)
 		i := o.PartIndex(n.Incarnation)
 		if i < 0 {
-			m.endOrder(o, schema.OrderRequester, n.Name, "")
+			k.endOrder(o, schema.OrderRequester, n.Name, "")
 			return
 		}
 		if gone && !isFinal(o.Parts[i].State) {
@@ -230,15 +227,15 @@ func (m *Machine) nodeLost(n schema.Node, reason schema.OrderReason) {
 			p.State, p.Cause = schema.PartThawed, schema.ThawGone
 			o.Parts[i] = &p
 		}
-		m.endOrder(o, reason, n.Name, "")
+		k.endOrder(o, reason, n.Name, "")
 	})
 }
 
 // nameLost ends the orders that need a node with this name. The node was removed, or a new
 // incarnation has joined with its name.
-func (m *Machine) nameLost(name string, reason schema.OrderReason) {
+func (k *orderClerk) nameLost(name string, reason schema.OrderReason) {
 	needs := func(o *schema.Order) bool {
 		return !o.IsOver() && slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.Name == name })
 	}
-	m.eachOrder(needs, func(o *schema.Order) { m.endOrder(m.editOrder(o), reason, name, "") })
+	k.eachOrder(needs, func(o *schema.Order) { k.endOrder(k.editOrder(o), reason, name, "") })
 }

@@ -32,17 +32,17 @@ func mayHaveLasted(span, counted schema.Millis) bool {
 }
 
 // timeBetween returns the time between two starts of a schedule.
-func (m *Machine) timeBetween(a, b schema.Moment) schema.Millis {
+func (k *runClerk) timeBetween(a, b schema.Moment) schema.Millis {
 	span, counted := a.Until(b), b.Table-min(a.Table, b.Table)
-	if m.format >= formatDates && !mayHaveLasted(span, counted) {
+	if k.format >= formatDates && !mayHaveLasted(span, counted) {
 		return counted
 	}
 	return span
 }
 
 // crediblePeriod returns 0 for a period that a wrong date has caused below formatDates.
-func (m *Machine) crediblePeriod(period schema.Millis) schema.Millis {
-	if m.format >= formatDates && !mayHaveLasted(period, m.now) {
+func (k *runClerk) crediblePeriod(period schema.Millis) schema.Millis {
+	if k.format >= formatDates && !mayHaveLasted(period, k.now) {
 		return 0
 	}
 	return period

@@ -30,9 +30,9 @@ func (m *Machine) borrowsID(a *schema.Acquire) bool {
 }
 
 // selectsProven reports whether a selected job remembers a run of a proven user.
-func (m *Machine) selectsProven(s schema.Selection) bool {
+func (rs *results) selectsProven(s schema.Selection) bool {
 	isProven := func(r *JobRun) bool { return r != nil && r.proven }
-	return slices.ContainsFunc(m.AllResults(), func(j *JobResult) bool {
+	return slices.ContainsFunc(rs.all(), func(j *JobResult) bool {
 		return s.Has(j.Lock, j.User) && s.HasName(j.Name) && slices.ContainsFunc(j.runs(), isProven)
 	})
 }

@@ -202,22 +202,37 @@ func (rs *results) listFields(f *wire.Fields) {
 	})
 }
 
-func (s *Snapshot) writeResults(w *wire.ChunkWriter) {
-	if s.format < schema.FormatResults {
+// savedResults has the results at one moment, for a snapshot.
+type savedResults struct {
+	Results   []*JobResult // in no order
+	Mutes     []Mute
+	forgotten []Forgotten
+	handover  schema.Millis
+}
+
+// save returns the results as they are now.
+func (rs *results) save() savedResults {
+	return savedResults{Results: rs.all(), Mutes: rs.mutes, forgotten: rs.forgotten, handover: rs.handover}
+}
+
+// write encodes the results for a snapshot.
+func (s *savedResults) write(w *wire.ChunkWriter, format uint64) {
+	if format < schema.FormatResults {
 		return
 	}
-	lists, result := resultFields(s.format)
-	w.Buffer = wire.AppendFields(w.Buffer, results{handover: s.handover, forgotten: s.forgotten, mutes: s.mutes}, lists)
-	sorted := slices.SortedFunc(slices.Values(s.results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
+	lists, result := resultFields(format)
+	w.Buffer = wire.AppendFields(w.Buffer, results{handover: s.handover, forgotten: s.forgotten, mutes: s.Mutes}, lists)
+	sorted := slices.SortedFunc(slices.Values(s.Results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
 	wire.WriteList(w, sorted, func(b []byte, j *JobResult) []byte { return wire.AppendFields(b, *j, result) })
 }
 
-func readResults(r *wire.Reader, m *Machine) {
-	if m.format < schema.FormatResults {
+// read decodes the results of a snapshot. If the reader builds no table, it passes each result to drop instead.
+func (rs *results) read(r *wire.Reader, format uint64, drop func(*JobResult)) {
+	if format < schema.FormatResults {
 		return
 	}
-	lists, result := resultFields(m.format)
-	m.results = wire.ReadFields(r, lists)
+	lists, result := resultFields(format)
+	*rs = wire.ReadFields(r, lists)
 	var last schema.JobID
 	for range r.Count(math.MaxInt32, leastResult, "results of jobs") {
 		j := wire.ReadFields(r, result)
@@ -230,9 +245,9 @@ func readResults(r *wire.Reader, m *Machine) {
 		}
 		last = j.JobID
 		if r.Keeps() {
-			m.results.put(j)
+			rs.put(j)
 		} else {
-			readbackOf(r).dropped.addResult(&j)
+			drop(&j)
 		}
 	}
 }

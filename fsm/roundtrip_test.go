@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -147,8 +148,9 @@ func encodeChecked(s *Snapshot) (b []byte, err error) {
 func contentsOf(m *Machine) any {
 	s := m.Snapshot()
 	holds, waits := s.holdsByFence(), s.Waits()
-	s.holds, s.waits, s.histories = shared[schema.Hold]{}, shared[schema.Wait]{}, s.sortedHistories()
-	slices.SortFunc(s.results, func(a, b *JobResult) int { return a.Compare(b.JobID) })
+	s.holds, s.waits = shared[schema.Hold]{}, shared[schema.Wait]{}
+	slices.SortFunc(s.histories, func(a, b *history) int { return strings.Compare(a.name, b.name) })
+	slices.SortFunc(s.results.Results, func(a, b *JobResult) int { return a.Compare(b.JobID) })
 	for _, o := range s.sessions {
 		for i, a := range o.answers {
 			o.answers[i] = answer{seq: a.seq, result: new(a.value())}

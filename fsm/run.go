@@ -11,8 +11,8 @@ import (
 )
 
 // ago returns the time of the present entry minus span, on both clocks.
-func (m *Machine) ago(span schema.Millis) schema.Moment {
-	return schema.Moment{Table: m.now - min(m.now, span), Unix: m.unix - min(m.unix, span)}
+func (t entryTime) ago(span schema.Millis) schema.Moment {
+	return schema.Moment{Table: t.now - min(t.now, span), Unix: t.unix - min(t.unix, span)}
 }
 
 func exitSucceeded(e schema.Exit) bool { return e == schema.ExitSuccess || e.Accepted() }
@@ -29,8 +29,8 @@ func (m *Machine) start(a *schema.Acquire, w *schema.Wait) *schema.Start {
 }
 
 // covers reports whether a run is recent enough to skip a request: see Runs in the package comment.
-func (m *Machine) covers(run *schema.Start, asked schema.Moment, window schema.Millis) bool {
-	if m.format >= schema.FormatQueues {
+func (k *runClerk) covers(run *schema.Start, asked schema.Moment, window schema.Millis) bool {
+	if k.format >= schema.FormatQueues {
 		slack := min(window/10, schema.MaxSlack)
 		window -= slack + min(run.Late, window/2-slack)
 	}
@@ -77,7 +77,95 @@ type histories struct {
 
 // Runs returns the last runs of a lock that have ended, the latest one last. The caller must not
 // change the list.
-func (m *Machine) Runs(name string) []*schema.Run { return m.histories.get(name).runs }
+func (m *Machine) Runs(name string) []*schema.Run { return m.histories.of(name) }
+
+// of returns the last runs of a lock that have ended, the latest one last. The caller must not change the list.
+func (hs *histories) of(name string) []*schema.Run { return hs.get(name).runs }
+
+// windowOf returns the longest Once that a request for a lock has had, or 0 if the lock has no schedule.
+func (hs *histories) windowOf(name string) schema.Millis { return hs.get(name).window }
+
+// countsAgree reports whether the counts of the users' schedules are right. It visits all histories.
+func (hs *histories) countsAgree() bool {
+	var counted share.Counts
+	for _, h := range hs.unsorted() {
+		if h.window != 0 {
+			counted.Add(h.user, h.weight())
+		}
+	}
+	return hs.users.Equal(&counted)
+}
+
+// countRuns returns the number of runs that a snapshot stores for the history.
+func (h *history) countRuns() int {
+	n := len(h.runs)
+	for _, run := range h.runsWithOnce() {
+		if run != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// newHistories returns a book without runs.
+func newHistories() histories { return histories{byName: make(map[string]*history)} }
+
+// A noted function is called as soon as a lock's history has a new or changed run. It may read the book.
+type noted func(lock string, run *schema.Run)
+
+// runsTable is what a clerk asks the lock table. The calls change nothing.
+type runsTable interface {
+	// IsInUse reports whether a lock has a holder or a waiter.
+	IsInUse(lock string) bool
+	// OnceClaims returns the first holder of a lock, or nil, and its waiters with Once. The clerk keeps none of them.
+	OnceClaims(lock string) (*schema.Hold, []*schema.Wait)
+}
+
+// A runClerk applies the rules of runs and schedules to a book. It is valid for one command, or one query.
+type runClerk struct {
+	entryTime
+	histories *histories
+	results   *results
+	table     runsTable
+}
+
+// at returns a clerk. It only reads the results, in which a job's runs without Once may serve its schedule.
+func (hs *histories) at(now entryTime, results *results, table runsTable) *runClerk {
+	return &runClerk{now, hs, results, table}
+}
+
+func (m *Machine) runClerk() *runClerk {
+	return m.histories.at(m.entryTime(), &m.results, tableForRuns{m})
+}
+
+// tableForRuns connects the histories with the queues.
+type tableForRuns struct{ *Machine }
+
+func (m tableForRuns) IsInUse(lock string) bool { return m.locks.get(lock) != nil }
+
+func (m tableForRuns) OnceClaims(lock string) (holder *schema.Hold, waiters []*schema.Wait) {
+	l := m.locks.get(lock)
+	if l == nil {
+		return nil, nil
+	}
+	if l.holders.head != nil {
+		holder = l.holders.head.claim.hold
+	}
+	if l.once != nil {
+		for s := l.once.first(); s != nil; s = l.once.after(s.claim.wait.Rank()) {
+			waiters = append(waiters, s.claim.wait)
+		}
+	}
+	return holder, waiters
+}
+
+// runNoted ends the waiters that the run skips. The command must call grantWaiters.
+func (m *Machine) runNoted(lock string, run *schema.Run) {
+	m.recheckPrecedence(lock)
+	if run.Once {
+		m.skipWaiters(lock)
+	}
+}
 
 // get returns a copy of a lock's history, which may be empty.
 func (hs *histories) get(name string) history {
@@ -138,24 +226,24 @@ func (h *history) closedFor(span schema.Millis, now schema.Moment) bool {
 }
 
 // mayForget reports whether a schedule may make room for a new one.
-func (m *Machine) mayForget(h *history, now schema.Moment) bool {
-	idle := m.locks.get(h.name) == nil && h.closedFor(0, now)
+func (k *runClerk) mayForget(h *history, now schema.Moment) bool {
+	idle := !k.table.IsInUse(h.name) && h.closedFor(0, now)
 	return idle && (!h.established || h.closedFor(schema.KeepEstablished, now))
 }
 
 // establish gives the free places for established schedules to those with the most runs, and among
 // these to the oldest. It also updates all, which lists all histories.
-func (m *Machine) establish(all []*history) {
-	if m.format < schema.FormatQueues {
+func (k *runClerk) establish(all []*history) {
+	if k.format < schema.FormatQueues {
 		return
 	}
-	taken, now := 0, m.ago(0)
+	taken, now := 0, k.ago(0)
 	for _, h := range all {
-		if h.established && !m.mayForget(h, now) {
+		if h.established && !k.mayForget(h, now) {
 			taken++
 		}
 	}
-	unproven, proven := min(schema.MaxUnproven, m.scheduleBound()/8), min(schema.MaxEstablished, m.scheduleBound()/2)
+	unproven, proven := min(schema.MaxUnproven, k.scheduleBound()/8), min(schema.MaxEstablished, k.scheduleBound()/2)
 	fits := func(h *history) bool { return taken < unproven || len(h.runs) > 1 && taken < proven }
 	var candidates []int
 	for i, h := range all {
@@ -173,7 +261,7 @@ func (m *Machine) establish(all []*history) {
 			break
 		}
 		h.established, all[i] = true, &h
-		m.histories.put(h)
+		k.histories.put(h)
 		taken++
 	}
 }
@@ -186,21 +274,32 @@ func (m *Machine) ranFor(a *schema.Acquire, asked schema.Moment) (answer schema.
 	}
 	if l := m.locks.get(a.Locks[0]); l != nil && l.holders.head != nil && !a.Retry {
 		h := l.holders.head.claim.hold
-		scheduled := h.Run != nil && h.Run.Once && mayBeSameJob(m.onceNameOfHold(h), m.onceNameOfRequest(a))
+		scheduled := h.Run != nil && h.Run.Once && m.runClerk().maySkip(h, a)
 		countsAsStarted := scheduled && (h.Run.Sure || !a.Block) // a request that can wait awaits the proof
-		if countsAsStarted && m.covers(h.Run, asked, a.Once) {
+		if countsAsStarted && m.runClerk().covers(h.Run, asked, a.Once) {
 			return schema.Result{Code: schema.Skipped, Owner: h.Owner}, true
 		}
 	}
-	h := m.histories.get(a.Locks[0])
-	run := m.runFor(&h, a)
+	return m.runClerk().skips(a, asked)
+}
+
+// maySkip reports whether the run of a hold and a request may be the same job.
+func (k *runClerk) maySkip(h *schema.Hold, a *schema.Acquire) bool {
+	return mayBeSameJob(k.onceNameOfHold(h), k.onceNameOfRequest(a))
+}
+
+// skips reports whether an ended run skips a request with Once, whose client began to ask at the given moment.
+// If so, it also returns the answer.
+func (k *runClerk) skips(a *schema.Acquire, asked schema.Moment) (answer schema.Result, skip bool) {
+	h := k.histories.get(a.Locks[0])
+	run := k.runFor(&h, a)
 	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (schema.RequestID{}) {
 		// The run was an earlier grant to this same claimant. Since the client is retrying, it
 		// never received that grant, and never started its command.
 		return schema.Result{}, false
 	}
-	if run != nil && m.covers(&run.Start, asked, a.Once) {
-		return schema.Result{Code: schema.Skipped, Owner: run.Owner, RunExit: m.runExit(run)}, true
+	if run != nil && k.covers(&run.Start, asked, a.Once) {
+		return schema.Result{Code: schema.Skipped, Owner: run.Owner, RunExit: k.runExit(run)}, true
 	}
 	return schema.Result{}, false
 }
@@ -235,77 +334,82 @@ func (m *Machine) record(h *schema.Hold, cause schema.Cause, by string, exit sch
 	if len(locks) == 0 || exit == schema.ExitNotRun {
 		return
 	}
-	run := &schema.Run{Start: start, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: start.At.Until(m.ago(0)), Cause: cause, Exit: exit}
-	if m.format >= schema.FormatQueues {
+	run := m.runClerk().addRun(h, start, locks, cause, by, exit, m.runNoted)
+	m.advanceSaved(h, run)
+	m.histories.trim(m.format)
+}
+
+// addRun adds the run of an ended hold to the histories of some of its locks, and returns it. The caller must call trim.
+func (k *runClerk) addRun(h *schema.Hold, start schema.Start, locks []string, cause schema.Cause, by string, exit schema.Exit, tell noted) *schema.Run {
+	run := &schema.Run{Start: start, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: start.At.Until(k.ago(0)), Cause: cause, Exit: exit}
+	if k.format >= schema.FormatQueues {
 		run.By = by
 	}
-	if m.format >= schema.FormatResults {
+	if k.format >= schema.FormatResults {
 		run.User, run.Job = h.Details().User, h.Details().Job
 	}
-	run.Begun = m.format >= schema.FormatSequels && h.Details().CheckpointTurn != 0
-	if m.format >= schema.FormatPrecedence {
+	run.Begun = k.format >= schema.FormatSequels && h.Details().CheckpointTurn != 0
+	if k.format >= schema.FormatPrecedence {
 		run.Checkpoint = h.Details().Checkpoint
 	}
 	if exit.Unstarted() {
 		run.Start = schema.Start{At: run.At}
 	}
 	if run.Once {
-		run.JobName = m.rememberedName(h)
+		run.JobName = k.rememberedName(h)
 	}
 	for _, name := range locks {
-		hist := m.histories.get(name)
+		hist := k.histories.get(name)
 		hist.runs = slices.Concat(hist.runs[max(0, len(hist.runs)-schema.MaxRuns+1):], []*schema.Run{run})
-		if run.Once && hist.last != nil && m.format >= formatPeriods {
-			hist.periods.note(m.timeBetween(hist.last.At, run.At))
+		if run.Once && hist.last != nil && k.format >= formatPeriods {
+			hist.periods.note(k.timeBetween(hist.last.At, run.At))
 		}
 		if run.Once && hist.excused == schema.UntilNextRun {
 			hist.excused = 0
 		}
-		m.noteRun(hist, run)
+		k.noteRun(hist, run, tell)
 	}
-	m.advanceSaved(h, run)
-	m.histories.trim(m.format)
+	return run
 }
 
 // recordLate adds the exit status to a run whose hold has ended before the release came. This
 // happens often: the node reports that the command's process has ended before lockersh sends the
 // release. A run has no job name, so isJudged says that the results have taken an exit without a status.
-func (m *Machine) recordLate(c schema.Release, isJudged bool) {
+func (k *runClerk) recordLate(c schema.Release, isJudged bool, tell noted) {
 	if _, known := c.Exit.Status(); !known && !isJudged {
 		return
 	}
 	for _, name := range c.Locks {
-		hist := m.histories.get(name)
+		hist := k.histories.get(name)
 		i := slices.IndexFunc(hist.runs, func(r *schema.Run) bool { return r.Fence == c.Fence && r.Owner == c.Owner })
 		if i >= 0 && hist.runs[i].Exit.AwaitsStatus() {
 			run := *hist.runs[i]
 			run.Exit = c.Exit
 			hist.runs = slices.Clone(hist.runs)
 			hist.runs[i] = &run
-			m.noteRun(hist, &run)
+			k.noteRun(hist, &run, tell)
 		}
 	}
 }
 
-// noteRun stores hist after run was added to it or changed. It updates last and good, and ends the
-// waiters that must be skipped because of run. The caller must call grantWaiters.
-func (m *Machine) noteRun(hist history, run *schema.Run) {
+// noteRun stores hist after run was added to it or changed. It updates last and good, and tells the table.
+func (k *runClerk) noteRun(hist history, run *schema.Run, tell noted) {
 	if run.Once {
-		m.noteOnce(&hist, run)
+		k.noteOnce(&hist, run)
 	}
-	m.histories.put(hist)
-	m.recheckPrecedence(hist.name)
-	if run.Once {
-		m.skipWaiters(hist.name)
-	}
+	k.histories.put(hist)
+	tell(hist.name, run)
 }
 
-func (m *Machine) checkHistories() error {
-	hs, schedules, established := &m.histories, 0, 0
+func (m *Machine) checkHistories() error { return m.runClerk().checkBook(m.fence) }
+
+// checkBook verifies the invariant I21 of the histories by themselves. fence is the last one that was given out.
+func (k *runClerk) checkBook(fence schema.Fence) error {
+	hs, schedules, established := k.histories, 0, 0
 	for _, h := range hs.unsorted() {
 		schedules += int(h.weight())
 		if h.established {
-			if established++; established > schema.MaxEstablished || m.format < schema.FormatQueues {
+			if established++; established > schema.MaxEstablished || k.format < schema.FormatQueues {
 				return fmt.Errorf("I21: the schedule of %s cannot be established", wire.Brief(h.name))
 			}
 		}
@@ -318,13 +422,13 @@ func (m *Machine) checkHistories() error {
 			if r == nil {
 				continue
 			}
-			neverGranted := r.Fence == 0 || r.Fence > m.fence || r.At.Table > m.now
+			neverGranted := r.Fence == 0 || r.Fence > fence || r.At.Table > k.now
 			if neverGranted || r.Once && h.window == 0 {
 				return fmt.Errorf("I21: a run of %s is in the future, or has no schedule", wire.Brief(h.name))
 			}
 		}
 	}
-	tooManySchedules := schedules > share.MaxSchedules || m.memory == 0 && schedules > schema.MaxSchedules
+	tooManySchedules := schedules > share.MaxSchedules || k.memory == 0 && schedules > schema.MaxSchedules
 	if schedules != hs.schedules() || tooManySchedules || hs.unscheduled() > schema.MaxHistories {
 		return fmt.Errorf("I21: there are %d histories, and %d of them are schedules", len(hs.byName), schedules)
 	}
@@ -339,14 +443,14 @@ func (m *Machine) checkRuns() error {
 		if h.Run == nil {
 			continue
 		}
-		lacksSchedule := h.Run.Once && (len(h.Locks) > 1 || hs.get(h.Locks[0]).window == 0)
+		lacksSchedule := h.Run.Once && (len(h.Locks) > 1 || hs.windowOf(h.Locks[0]) == 0)
 		if h.Run.At.Table > m.now || lacksSchedule {
 			return fmt.Errorf("I21: the run of fence %d is in the future, or has no schedule", h.Fence)
 		}
 	}
 	for _, c := range m.waits.claims {
 		w := c.wait
-		if _, skip := m.ranFor(&w.Request, w.Asked); skip || w.Request.Once > hs.get(w.Request.Locks[0]).window {
+		if _, skip := m.ranFor(&w.Request, w.Asked); skip || w.Request.Once > hs.windowOf(w.Request.Locks[0]) {
 			return fmt.Errorf("I21: ticket %d should have been skipped, or has no schedule", w.Ticket)
 		}
 	}

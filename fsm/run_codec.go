@@ -17,7 +17,13 @@ const (
 	leastOnceJob = 3
 )
 
-func (s *Snapshot) appendRun(b []byte, run *schema.Run) []byte {
+// encoder writes histories in a format. Schedules have users only if the table has shares.
+type encoder struct {
+	format    uint64
+	hasShares bool
+}
+
+func (s encoder) appendRun(b []byte, run *schema.Run) []byte {
 	b = wire.AppendString(wire.AppendID(wire.AppendString(schema.AppendStart(b, run.Start), run.Owner), run.ID), run.Host)
 	b = wire.AppendUvarints(b, uint64(run.Fence), uint64(run.Took), uint64(run.Cause), uint64(run.Exit))
 	if s.format >= schema.FormatQueues {
@@ -38,7 +44,7 @@ func (s *Snapshot) appendRun(b []byte, run *schema.Run) []byte {
 	return b
 }
 
-func (s *Snapshot) appendOnceRuns(b []byte, o onceRuns) []byte {
+func (s encoder) appendOnceRuns(b []byte, o onceRuns) []byte {
 	for _, run := range [...]*schema.Run{o.last, o.good} {
 		b = wire.AppendBool(b, run != nil)
 		if run != nil {
@@ -58,14 +64,15 @@ func readOnceRuns(r *wire.Reader, format uint64) (o onceRuns) {
 	return o
 }
 
-// sortedHistories returns the snapshot's histories, sorted by name.
-func (s *Snapshot) sortedHistories() []*history {
-	return slices.SortedFunc(slices.Values(s.histories), func(a, b *history) int { return cmp.Compare(a.name, b.name) })
+// writeHistories encodes the histories of a snapshot, sorted by name. For memory, see [schema.SetMemory].
+func writeHistories(w *wire.ChunkWriter, list []*history, format uint64, memory int64) {
+	sorted := slices.SortedFunc(slices.Values(list), func(a, b *history) int { return cmp.Compare(a.name, b.name) })
+	wire.WriteList(w, sorted, encoder{format, memory != 0}.appendHistory)
 }
 
-func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
+func (s encoder) appendHistory(b []byte, h *history) []byte {
 	b = binary.AppendUvarint(wire.AppendString(b, h.name), uint64(h.window))
-	if s.memory != 0 && h.window != 0 {
+	if s.hasShares && h.window != 0 {
 		b = wire.AppendString(b, h.user)
 	}
 	b = s.appendOnceRuns(b, onceRuns{h.last, h.good})
@@ -91,33 +98,34 @@ func (s *Snapshot) appendHistory(b []byte, h *history) []byte {
 	return b
 }
 
-func readHistories(r *wire.Reader, m *Machine) {
-	if m.format < schema.FormatRuns {
+// read decodes the histories of a snapshot. If the reader builds no table, it passes each history to drop instead.
+func (hs *histories) read(r *wire.Reader, format uint64, memory int64, drop func(*history)) {
+	if format < schema.FormatRuns {
 		return
 	}
 	last := ""
 	for range r.Count(schema.MaxHistories+share.MaxSchedules, leastHistory, "histories") {
 		h := history{name: r.String(schema.MaxName, "lock name"), window: schema.ReadMillis(r)}
-		if m.memory != 0 && h.window != 0 {
+		if memory != 0 && h.window != 0 {
 			h.user = r.Text(schema.MaxOwner, "user name")
 		}
-		all := readOnceRuns(r, m.format)
+		all := readOnceRuns(r, format)
 		h.last, h.good = all.last, all.good
-		if m.format >= schema.FormatOnceJobs && h.window != 0 {
-			h.unnamed = readOnceRuns(r, m.format)
+		if format >= schema.FormatOnceJobs && h.window != 0 {
+			h.unnamed = readOnceRuns(r, format)
 			for range r.Count(maxOnceJobs, leastOnceJob, "job names") {
-				h.jobs = append(h.jobs, onceJob{r.Text(schema.MaxName, "job name"), readOnceRuns(r, m.format)})
+				h.jobs = append(h.jobs, onceJob{r.Text(schema.MaxName, "job name"), readOnceRuns(r, format)})
 			}
 		}
-		h.established = m.format >= schema.FormatQueues && h.last != nil && r.Bool()
-		if m.format >= formatPeriods && h.last != nil {
+		h.established = format >= schema.FormatQueues && h.last != nil && r.Bool()
+		if format >= formatPeriods && h.last != nil {
 			h.periods = periods{present: schema.ReadMillis(r), previous: schema.ReadMillis(r), age: schema.ReadMillis(r)}
 		}
-		if m.format >= schema.FormatResults && h.last != nil {
+		if format >= schema.FormatResults && h.last != nil {
 			h.excused = schema.Millis(r.UpTo(uint64(schema.UntilNextRun), "time"))
 		}
 		for range r.Count(schema.MaxRuns, leastRun, "runs") {
-			h.runs = append(h.runs, schema.ReadRun(r, m.format))
+			h.runs = append(h.runs, schema.ReadRun(r, format))
 		}
 		if h.name <= last {
 			r.Object("the history of %s is out of order", wire.Brief(h.name))
@@ -125,9 +133,9 @@ func readHistories(r *wire.Reader, m *Machine) {
 		}
 		last = h.name
 		if r.Keeps() {
-			m.histories.put(h)
+			hs.put(h)
 		} else {
-			readbackOf(r).dropped.addHistory(&h)
+			drop(&h)
 		}
 	}
 }

@@ -110,44 +110,44 @@ func (r *JobRun) repeats(earlier *JobRun) bool {
 
 // judgeCall is judge for a hold with a Call. The run counts for the locks of ids. A hold without a command
 // counts only if it opens or closes a failure, or else monitors would expect successes that it never reports.
-func (m *Machine) judgeCall(h *schema.Hold, ids []schema.JobID, run *JobRun, ranCommand bool) {
-	rs, d, user := &m.results, h.Details(), h.UserName()
-	m.addCall(run, h)
+func (k *jobClerk) judgeCall(h *schema.Hold, ids []schema.JobID, run *JobRun, ranCommand bool) {
+	rs, d, user := k.results, h.Details(), h.UserName()
+	k.addCall(run, h)
 	sequel, isSequel := sequelRemedy(run, d.Continues)
 	for _, id := range ids {
 		if isSequel {
 			for _, job := range rs.continuedJobs(id.Lock, user, run) {
-				m.closeFailures(job, sequel)
+				k.closeFailures(job, sequel)
 			}
 		}
 		closed := false
-		if m.endsCleanly(run) {
-			closed = m.closeByCleanEnd(id.Lock, user, run)
+		if k.endsCleanly(run) {
+			closed = k.closeByCleanEnd(id.Lock, user, run)
 		}
-		if ranCommand || closed || m.opens(run) {
-			m.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
+		if ranCommand || closed || k.opens(run) {
+			k.noteCall(id.Lock, user, run, h.Run != nil && h.Run.Once)
 		}
 	}
 	succeeded := run.Verdict() == schema.VerdictSucceeded
-	if !succeeded && !m.endsCleanly(run) {
+	if !succeeded && !k.endsCleanly(run) {
 		return
 	}
 	// The same request may have failed under any lock that it asks for.
-	for _, lock := range m.possibleLocks(h) {
+	for _, lock := range k.table.PossibleLocks(h) {
 		switch {
 		case slices.ContainsFunc(ids, func(id schema.JobID) bool { return id.Lock == lock }):
 		case succeeded:
-			m.closeBySuccess(lock, user, run)
+			k.closeBySuccess(lock, user, run)
 		default:
-			m.closeByCleanEnd(lock, user, run)
+			k.closeByCleanEnd(lock, user, run)
 		}
 	}
 }
 
 // addCall gives a run the facts of its hold's Call.
-func (m *Machine) addCall(run *JobRun, h *schema.Hold) {
+func (k *jobClerk) addCall(run *JobRun, h *schema.Hold) {
 	run.Call, run.Program, run.called, run.request = h.Call, h.Command, callBegan(&h.Call, h.Began.Unix), numberOf(h.ID)
-	run.implied, run.steadyCall, run.steadyEnd = h.Details().ImpliedName, callBegan(&h.Call, m.steadyTime(h.Began.Table)), m.steadyTime(m.now)
+	run.implied, run.steadyCall, run.steadyEnd = h.Details().ImpliedName, callBegan(&h.Call, k.steadyTime(h.Began.Table)), k.steadyTime(k.now)
 }
 
 // continuedJobs returns the jobs whose interrupted runs a run may take over.
@@ -162,8 +162,8 @@ func (rs *results) continuedJobs(lock, user string, run *JobRun) []schema.JobID 
 	return ids
 }
 
-// possibleLocks returns the locks of a hold, and those that its request or its parents would have taken instead.
-func (m *Machine) possibleLocks(h *schema.Hold) []string {
+// PossibleLocks returns the locks of a hold, and those that its request or its parents would have taken instead.
+func (m tableForJobs) PossibleLocks(h *schema.Hold) []string {
 	locks := slices.Concat(h.Locks, h.Details().Alternatives)
 	if m.format < schema.FormatSameJob {
 		return locks
@@ -178,13 +178,13 @@ func (m *Machine) possibleLocks(h *schema.Hold) []string {
 }
 
 // noteCall adds a run to the results of a lock. The caller must call trimResults.
-func (m *Machine) noteCall(lock, user string, run *JobRun, once bool) {
-	rs := &m.results
+func (k *jobClerk) noteCall(lock, user string, run *JobRun, once bool) {
+	rs := k.results
 	job, succeeded := run.jobOf(lock, user), run.Verdict() == schema.VerdictSucceeded
 	summary := job.Summary()
 	expected := false
 	if succeeded {
-		named := m.closeBySuccess(lock, user, run)
+		named := k.closeBySuccess(lock, user, run)
 		if named.Name != "" {
 			summary = named
 		}
@@ -194,24 +194,24 @@ func (m *Machine) noteCall(lock, user string, run *JobRun, once bool) {
 		expected, once = expected || wasExpected, once || replaced.once
 	}
 	j := rs.get(summary)
-	if m.isLatest(run, j.Last) {
+	if k.isLatest(run, j.Last) {
 		j.note(run, once)
 	} else if succeeded {
 		j.served = max(j.served, run.Ended)
 	}
-	if succeeded && m.isLatest(run, j.Success) {
+	if succeeded && k.isLatest(run, j.Success) {
 		j.Success, j.Expected = run, j.Expected || expected
 	}
 	rs.put(j)
-	m.addFailure(job, run)
+	k.addFailure(job, run)
 }
 
 // closeBySuccess closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
 // else the zero value.
-func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named schema.JobID) {
-	rs, r := &m.results, remedy{bySuccess, success}
+func (k *jobClerk) closeBySuccess(lock, user string, success *JobRun) (named schema.JobID) {
+	rs, r := k.results, remedy{bySuccess, success}
 	if former := success.asWrapper(); former != nil {
-		m.closeBySuccess(lock, user, former)
+		k.closeBySuccess(lock, user, former)
 	}
 	named = success.jobOf(lock, user)
 	isSameWork := success.hasProgramOf
@@ -219,18 +219,18 @@ func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named sche
 		named, isSameWork = rs.repeatedJob(lock, user, success), success.repeats
 	}
 	if named.Name != "" {
-		m.closeJob(named, r, func(failure *JobRun) bool { return !success.implied || isSameWork(failure) })
+		k.closeJob(named, r, func(failure *JobRun) bool { return !success.implied || isSameWork(failure) })
 	}
 	if other, exists := success.namesake(named); exists {
-		m.closeJob(other, r, isSameWork)
+		k.closeJob(other, r, isSameWork)
 	}
 	unnamed := schema.JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}
-	m.closeUnnamed(unnamed, r)
+	k.closeUnnamed(unnamed, r)
 	for _, job := range rs.formerJobs(lock, user, success) {
-		m.closeJob(job, r, anyFailure)
+		k.closeJob(job, r, anyFailure)
 	}
 	if !success.Pooled {
-		m.closeFailures(schema.JobID{Lock: lock, User: user, Digest: anyProgram}, r)
+		k.closeFailures(schema.JobID{Lock: lock, User: user, Digest: anyProgram}, r)
 	}
 	return named
 }
@@ -238,38 +238,38 @@ func (m *Machine) closeBySuccess(lock, user string, success *JobRun) (named sche
 func anyFailure(*JobRun) bool { return true }
 
 // closeByCleanEnd applies a clean end to its job under a lock, and reports whether it has closed a failure.
-func (m *Machine) closeByCleanEnd(lock, user string, run *JobRun) bool {
+func (k *jobClerk) closeByCleanEnd(lock, user string, run *JobRun) bool {
 	job, r := run.jobOf(lock, user), remedy{byCleanEnd, run}
 	if job.Name == "" {
-		return m.closeUnnamed(job, r)
+		return k.closeUnnamed(job, r)
 	}
-	closed := m.closeJob(job, r, func(failure *JobRun) bool { return !run.implied || run.hasProgramOf(failure) })
+	closed := k.closeJob(job, r, func(failure *JobRun) bool { return !run.implied || run.hasProgramOf(failure) })
 	if other, exists := run.namesake(job); exists {
-		closed = m.closeJob(other, r, run.hasProgramOf) || closed
+		closed = k.closeJob(other, r, run.hasProgramOf) || closed
 	}
 	return closed
 }
 
 // closeUnnamed applies a success or a clean end to a job without a name. The run mends the calls that it repeats, and
 // the earlier grants of its own request.
-func (m *Machine) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
-	if m.hasLedger(r.run) && r.run.request != 0 {
-		closed = m.closeFailures(job, remedy{byNewGrant, r.run})
+func (k *jobClerk) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
+	if k.hasLedger(r.run) && r.run.request != 0 {
+		closed = k.closeFailures(job, remedy{byNewGrant, r.run})
 	}
-	return m.closeJob(job, r, r.run.repeats) || closed
+	return k.closeJob(job, r, r.run.repeats) || closed
 }
 
 // closeJob applies a remedy to a job if its last failure was the same work. Each of its lost waiters counts by itself.
-func (m *Machine) closeJob(job schema.JobID, r remedy, isSameWork func(failure *JobRun) bool) (closed bool) {
+func (k *jobClerk) closeJob(job schema.JobID, r remedy, isSameWork func(failure *JobRun) bool) (closed bool) {
 	ids := []schema.JobID{job}
-	for lost := range m.results.linked[lostOf(job)] {
+	for lost := range k.results.linked[lostOf(job)] {
 		ids = append(ids, lost.JobID)
 	}
 	slices.SortFunc(ids, schema.JobID.Compare) // a ledger keeps the order of the closed failures
 	for _, id := range ids {
-		failure := m.results.get(id).Failure
+		failure := k.results.get(id).Failure
 		if failure != nil && isSameWork(failure) {
-			closed = m.closeFailures(id, r) || closed
+			closed = k.closeFailures(id, r) || closed
 		}
 	}
 	return closed
@@ -385,8 +385,8 @@ func (rs *results) dropPredecessors(job schema.JobID, success *JobRun) (expected
 
 // shareSchedule lets a success with Once and without a Call count for the job that has the name of its lock. So hosts
 // with both kinds of clients can take turns.
-func (m *Machine) shareSchedule(id schema.JobID, success *JobRun) {
-	rs, r := &m.results, remedy{bySuccess, success}
+func (k *jobClerk) shareSchedule(id schema.JobID, success *JobRun) {
+	rs, r := k.results, remedy{bySuccess, success}
 	jobs, former := []schema.JobID{{Lock: id.Lock, User: id.User, Name: id.Lock}}, crc32.ChecksumIEEE([]byte(id.Program))
 	for job, j := range rs.byLock[id.Lock] {
 		isImplied := job.Name == id.Lock && job.Program != ""
@@ -397,7 +397,7 @@ func (m *Machine) shareSchedule(id schema.JobID, success *JobRun) {
 		}
 	}
 	for _, job := range jobs {
-		m.closeJob(job, r, anyFailure)
+		k.closeJob(job, r, anyFailure)
 		j := rs.get(job)
 		if j.Last != nil {
 			j.Success = success

@@ -15,41 +15,41 @@ import (
 const sweepEvery = schema.Millis(1000)
 
 // scheduleBound returns the number of schedules at which the table refuses new ones.
-func (m *Machine) scheduleBound() int {
-	if m.memory == 0 {
+func (k *runClerk) scheduleBound() int {
+	if k.memory == 0 {
 		return schema.MaxSchedules
 	}
-	return int(share.Bound(share.Schedules, m.memory))
+	return int(share.Bound(share.Schedules, k.memory))
 }
 
 // schedule makes sure that the table can remember the run of a request with Once. If there is no room,
 // it returns the reason to refuse the request.
-func (m *Machine) schedule(a *schema.Acquire) (refusal string) {
-	m.sweepForJob(a)
-	h := m.histories.get(a.Locks[0])
+func (k *runClerk) schedule(a *schema.Acquire) (refusal string) {
+	k.sweepForJob(a)
+	h := k.histories.get(a.Locks[0])
 	switch {
 	case h.window != 0:
-	case m.memory == 0:
-		refusal = m.roomWithoutShares()
+	case k.memory == 0:
+		refusal = k.roomWithoutShares()
 	default:
 		h.user = a.UserName()
-		refusal = m.roomInShare(h.user)
+		refusal = k.roomInShare(h.user)
 	}
 	if refusal == "" && a.Once > h.window {
 		h.window = a.Once
-		m.histories.put(h)
+		k.histories.put(h)
 	}
 	if refusal != "" {
 		return refusal
 	}
-	return m.admitJob(h.name, m.onceNameOfRequest(a))
+	return k.admitJob(h.name, k.onceNameOfRequest(a))
 }
 
-func (m *Machine) roomInShare(user string) (refusal string) {
-	hs, bound := &m.histories, int64(m.scheduleBound())
-	if !hs.users.Fits(user, 1, bound) && m.now >= hs.nextSweep {
-		hs.nextSweep = m.now + sweepEvery
-		m.sweepSchedules()
+func (k *runClerk) roomInShare(user string) (refusal string) {
+	hs, bound := k.histories, int64(k.scheduleBound())
+	if !hs.users.Fits(user, 1, bound) && k.now >= hs.nextSweep {
+		hs.nextSweep = k.now + sweepEvery
+		k.sweepSchedules()
 	}
 	if hs.users.Fits(user, 1, bound) {
 		return ""
@@ -57,28 +57,28 @@ func (m *Machine) roomInShare(user string) (refusal string) {
 	return hs.users.Refusal("names of --once", user, "use fewer lock names or shorter windows")
 }
 
-func (m *Machine) roomWithoutShares() (refusal string) {
-	if m.histories.schedules() >= schema.MaxSchedules {
-		m.sweepSchedules()
+func (k *runClerk) roomWithoutShares() (refusal string) {
+	if k.histories.schedules() >= schema.MaxSchedules {
+		k.sweepSchedules()
 	}
 	switch {
-	case m.histories.schedules() < schema.MaxSchedules:
+	case k.histories.schedules() < schema.MaxSchedules:
 		return ""
-	case m.format >= schema.FormatQueues:
+	case k.format >= schema.FormatQueues:
 		return fmt.Sprintf("the cluster remembers %d other locks that run once, and has no room for a new name: use fewer names or shorter windows", schema.MaxSchedules)
 	}
 	return fmt.Sprintf("%d other locks have run once within their windows, and the cluster cannot remember more: use fewer names or shorter windows", schema.MaxSchedules)
 }
 
 // sweepSchedules forgets all schedules that mayForget allows.
-func (m *Machine) sweepSchedules() {
-	all := m.histories.unsorted()
-	m.establish(all)
+func (k *runClerk) sweepSchedules() {
+	all := k.histories.unsorted()
+	k.establish(all)
 	for _, h := range all {
-		if h.window != 0 && m.mayForget(h, m.ago(0)) {
-			m.histories.forgetSchedule(h)
+		if h.window != 0 && k.mayForget(h, k.ago(0)) {
+			k.histories.forgetSchedule(h)
 		} else if len(h.jobs) > 1 {
-			m.sweepJobs(new(*h))
+			k.sweepJobs(new(*h))
 		}
 	}
 }
@@ -104,27 +104,20 @@ func (hs *histories) assignUsers() {
 }
 
 // neededSchedules returns the schedules that a sweep would keep, in no order. For now, see [Machine.Usage].
-func (m *Machine) neededSchedules(now schema.Millis) []*history {
-	at, idle := m.ago(0), max(now, m.now)-m.now
+func (k *runClerk) neededSchedules(now schema.Millis) []*history {
+	at, idle := k.ago(0), max(now, k.now)-k.now
 	at.Table += idle
 	if at.Unix != 0 {
 		at.Unix += idle
 	}
-	return slices.DeleteFunc(m.histories.unsorted(), func(h *history) bool { return h.window == 0 || m.mayForget(h, at) })
+	return slices.DeleteFunc(k.histories.unsorted(), func(h *history) bool { return h.window == 0 || k.mayForget(h, at) })
 }
 
 func (m *Machine) dropSchedules(c schema.DropSchedules) schema.Result {
-	chosen := slices.DeleteFunc(m.histories.unsorted(), func(h *history) bool {
-		otherUser := c.User != "" && h.user != c.User
-		return h.window == 0 || otherUser || !strings.HasPrefix(h.name, c.Prefix) || m.locks.get(h.name) != nil
-	})
-	slices.SortFunc(chosen, func(a, b *history) int { return cmp.Compare(a.name, b.name) })
+	chosen := m.runClerk().dropIdle(c)
 	var locks names
-	for _, h := range chosen {
-		locks.add(h.name)
-		if !c.DryRun {
-			m.histories.forgetSchedule(h)
-		}
+	for _, name := range chosen {
+		locks.add(name)
 	}
 	if !c.DryRun && len(chosen) > 0 {
 		text := fmt.Sprint("names ", len(chosen))
@@ -134,4 +127,20 @@ func (m *Machine) dropSchedules(c schema.DropSchedules) schema.Result {
 		m.notes = append(m.notes, schema.Note{Action: "unschedule", By: c.By, Lock: c.Prefix, Prefix: c.Prefix != "", Text: text}.Shortened())
 	}
 	return schema.Result{Place: len(chosen), Locks: locks.list}
+}
+
+// dropIdle forgets the selected schedules whose locks are not in use, unless c is a dry run. It returns their locks, sorted.
+func (k *runClerk) dropIdle(c schema.DropSchedules) (locks []string) {
+	chosen := slices.DeleteFunc(k.histories.unsorted(), func(h *history) bool {
+		otherUser := c.User != "" && h.user != c.User
+		return h.window == 0 || otherUser || !strings.HasPrefix(h.name, c.Prefix) || k.table.IsInUse(h.name)
+	})
+	slices.SortFunc(chosen, func(a, b *history) int { return cmp.Compare(a.name, b.name) })
+	for _, h := range chosen {
+		locks = append(locks, h.name)
+		if !c.DryRun {
+			k.histories.forgetSchedule(h)
+		}
+	}
+	return locks
 }

@@ -116,7 +116,7 @@ func (m *Machine) Fills(now schema.Millis) []share.Fill {
 		return nil
 	}
 	var schedules share.Counts
-	needed := m.neededSchedules(now)
+	needed := m.runClerk().neededSchedules(now)
 	for _, h := range needed {
 		schedules.Add(h.user, h.weight())
 	}
@@ -160,12 +160,7 @@ func (m *Machine) checkShares() error {
 	for _, c := range slices.Concat(m.holds.claims, m.waits.claims) {
 		counted.countShare(c, 1)
 	}
-	for _, h := range m.histories.unsorted() {
-		if h.window != 0 {
-			counted.histories.users.Add(h.user, h.weight())
-		}
-	}
-	if !m.held.Equal(&counted.held) || !m.waiting.Equal(&counted.waiting) || !m.histories.users.Equal(&counted.histories.users) {
+	if !m.held.Equal(&counted.held) || !m.waiting.Equal(&counted.waiting) || !m.histories.countsAgree() {
 		return fmt.Errorf("I8: the counts of the users are wrong: the holds take %d bytes, and the waiters %d", counted.held.Total(), counted.waiting.Total())
 	}
 	return nil

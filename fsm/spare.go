@@ -7,37 +7,37 @@ import (
 )
 
 // callRun returns the facts of a request's call that the results need. w is its waiter, or nil for a new request.
-func (m *Machine) callRun(a *schema.Acquire, w *schema.Wait) JobRun {
-	call := m.callAtGrant(a.Call, w)
-	return JobRun{Host: a.Process.Host, Call: a.Call, Program: a.Command, implied: a.ImpliedName, steadyCall: callBegan(&call, m.steadyTime(m.now))}
+func (k *jobClerk) callRun(a *schema.Acquire, w *schema.Wait) JobRun {
+	call := k.callAtGrant(a.Call, w)
+	return JobRun{Host: a.Process.Host, Call: a.Call, Program: a.Command, implied: a.ImpliedName, steadyCall: callBegan(&call, k.steadyTime(k.now))}
 }
 
 // noteRequest is called for each Acquire that is not late. Its client lives, so its wait has not failed yet.
-func (m *Machine) noteRequest(a *schema.Acquire) {
-	m.takeBackLost(a.Owner, a.ID)
-	if m.format < schema.FormatLedger || !a.Call.Stated() {
+func (k *jobClerk) noteRequest(a *schema.Acquire) {
+	k.takeBackLost(a.Owner, a.ID)
+	if k.format < schema.FormatLedger || !a.Call.Stated() {
 		return
 	}
-	run, user := m.callRun(a, nil), a.UserName()
+	run, user := k.callRun(a, nil), a.UserName()
 	for _, lock := range a.Locks {
-		m.results.forgetClosed(run.jobOf(lock, user).Summary(), numberOf(a.ID))
+		k.results.forgetClosed(run.jobOf(lock, user).Summary(), numberOf(a.ID))
 	}
 }
 
 // noteNewClaim is called when a new request is queued or granted. It may be the return of a spare.
-func (m *Machine) noteNewClaim(a *schema.Acquire) {
-	if m.format < schema.FormatLedger || !a.Call.Stated() || !a.IsSpare() {
+func (k *jobClerk) noteNewClaim(a *schema.Acquire) {
+	if k.format < schema.FormatLedger || !a.Call.Stated() || !a.IsSpare() {
 		return
 	}
-	run := new(m.callRun(a, nil))
+	run := new(k.callRun(a, nil))
 	for _, lock := range a.Locks {
-		m.closeJob(run.jobOf(lock, a.UserName()), remedy{byReturn, run}, anyFailure)
+		k.closeJob(run.jobOf(lock, a.UserName()), remedy{byReturn, run}, anyFailure)
 	}
 }
 
 // isBackAfterBoot reports whether a lost spare has returned before the cluster has noticed its loss. A reset closes no
 // connection, so the host can be faster. A second spare of the same boot proves nothing.
-func (m *Machine) isBackAfterBoot(c *schema.GiveUp, lost *JobRun) bool {
+func (k *jobClerk) isBackAfterBoot(c *schema.GiveUp, lost *JobRun) bool {
 	if !lost.spare || c.Boot == "" {
 		return false
 	}
@@ -46,15 +46,15 @@ func (m *Machine) isBackAfterBoot(c *schema.GiveUp, lost *JobRun) bool {
 		return run.jobOf("", user) == lost.jobOf("", c.User) && remedy{byReturn, &run}.closes(failureOf(lost))
 	}
 	return slices.ContainsFunc(c.Locks, func(lock string) bool {
-		for w := range m.Queue(lock) {
+		for w := range k.table.Queue(lock) {
 			a := &w.Request
-			if isRebooted(a.Process) && a.IsSpare() && isReturn(a.UserName(), m.callRun(a, w)) {
+			if isRebooted(a.Process) && a.IsSpare() && isReturn(a.UserName(), k.callRun(a, w)) {
 				return true
 			}
 		}
-		return slices.ContainsFunc(m.Holders(lock), func(h *schema.Hold) bool {
+		return slices.ContainsFunc(k.table.Holders(lock), func(h *schema.Hold) bool {
 			run := JobRun{Host: h.Process.Host}
-			m.addCall(&run, h)
+			k.addCall(&run, h)
 			return isRebooted(h.Process) && isReturn(h.UserName(), run)
 		})
 	})

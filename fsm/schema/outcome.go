@@ -210,3 +210,9 @@ type Outcome struct {
 	Events  []Event
 	Notes   []Note `json:",omitempty"` // of the commands Note and SetSlots; a repeated request has none
 }
+
+// Refusal returns a Refused result. It cuts the reason to [MaxReason] bytes, because earlier builds
+// cannot decode a longer one.
+func Refusal(reason string) Result {
+	return Result{Code: Refused, Reason: reason[:min(len(reason), MaxReason)]}
+}
