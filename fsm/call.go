@@ -1,46 +1,7 @@
 package fsm
 
-import (
-	"math"
+import "github.com/lockerd/lockerd/fsm/schema"
 
-	"github.com/lockerd/lockerd/fsm/schema"
-)
+func (m *Machine) ago(span schema.Millis) schema.Moment { return m.entryTime().Ago(span) }
 
-// callAtGrant returns the Call for a hold that begins now. w is its waiter, or nil.
-func (t entryTime) callAtGrant(c schema.Call, w *schema.Wait) schema.Call {
-	if !c.Stated() || w == nil {
-		return c
-	}
-	waited := t.unix - min(t.unix, w.Asked.Unix)
-	if t.format >= schema.FormatSameJob {
-		waited = t.clock.Between(w.Since, t.now)
-	}
-	age := schema.Millis(c.Age) + waited
-	if t.format >= schema.FormatLedger && w.Request.Wants().Newest { // its Since may be that of a waiter that it has replaced
-		beforeAsking := schema.Millis(c.Age) - min(schema.Millis(c.Age), w.Request.Age)
-		age = min(age, beforeAsking+w.Waited(t.ago(0)))
-	}
-	c.Age = uint32(min(age, math.MaxUint32))
-	return c
-}
-
-// steadyTime adds to one of the table's times all that the table had missed until then. Unlike the Unix time, the
-// result never goes back. It is 0 below FormatSameJob.
-func (t entryTime) steadyTime(at schema.Millis) schema.Millis {
-	if t.format < schema.FormatSameJob {
-		return 0
-	}
-	return at + t.clock.MissedBy(at)
-}
-
-// callBegan returns the time at which the call of a hold began, on the clock of granted. It is 0 if that is too long ago.
-func callBegan(c *schema.Call, granted schema.Millis) schema.Millis {
-	if c.Age == math.MaxUint32 {
-		return 0
-	}
-	return granted - min(granted, schema.Millis(c.Age))
-}
-
-func (m *Machine) ago(span schema.Millis) schema.Moment { return m.entryTime().ago(span) }
-
-func (m *Machine) steadyTime(at schema.Millis) schema.Millis { return m.entryTime().steadyTime(at) }
+func (m *Machine) steadyTime(at schema.Millis) schema.Millis { return m.entryTime().SteadyTime(at) }

@@ -1,5 +1,10 @@
 package fsm
 
+import (
+	"github.com/lockerd/lockerd/fsm/internal/runs"
+	"github.com/lockerd/lockerd/fsm/jobs"
+)
+
 // census counts the items that [Snapshot.EncodeChecked] does not compare one by one. If a snapshot lacked one,
 // a job could run twice, or a failure could go unreported.
 type census struct {
@@ -9,7 +14,7 @@ type census struct {
 }
 
 func (s *Snapshot) census() census {
-	c := census{nodes: len(s.sessions), hosts: len(s.records), mutes: len(s.results.Mutes), orders: len(s.orders.open)}
+	c := census{nodes: len(s.sessions), hosts: len(s.records), mutes: len(s.results.Mutes), orders: len(s.orders.Open)}
 	for _, h := range s.histories {
 		c.addHistory(h)
 	}
@@ -22,18 +27,18 @@ func (s *Snapshot) census() census {
 	return c
 }
 
-func (c *census) addHistory(h *history) {
+func (c *census) addHistory(h *runs.History) {
 	c.histories++
-	c.runs += uint64(h.countRuns())
+	c.runs += uint64(h.CountRuns())
 }
 
-func (c *census) addResult(j *JobResult) {
+func (c *census) addResult(j *jobs.Result) {
 	c.results++
 	c.failures += j.Failures
 }
 
 // with completes the census of a reader's dropped items by the lists that the reader has kept in m.
 func (c census) with(m *Machine) census {
-	c.nodes, c.hosts, c.mutes, c.orders = len(m.sessions), len(m.records), len(m.results.Mutes()), len(m.orders.open)
+	c.nodes, c.hosts, c.mutes, c.orders = len(m.sessions), len(m.records), len(m.results.Mutes()), len(m.orders.Open)
 	return c
 }

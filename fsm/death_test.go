@@ -195,7 +195,7 @@ func TestWrongDateDoesNotSilenceASchedule(t *testing.T) {
 	const right, aMinute = 20_000 * aDay, schema.Millis(60_000)
 	for name, wrong := range map[string]schema.Millis{"years ago": right - 4000*aDay, "last month": right - 30*aDay, "next month": right + 30*aDay, "in years": right + 4000*aDay} {
 		for _, dates := range []string{"wrr", "rwr", "rrw", "rwwr", "wrrrrrrrrrrr", "rrwrrrrrrrrrrr"} {
-			for _, format := range []uint64{formatDates - 1, formatDates} {
+			for _, format := range []uint64{schema.FormatDates - 1, schema.FormatDates} {
 				b := newJobBench(t, format)
 				a := jobRequest("ann", "sync", "db")
 				a.Once = aMinute
@@ -204,7 +204,7 @@ func TestWrongDateDoesNotSilenceASchedule(t *testing.T) {
 					b.run(a, 0, schema.Exited(0))
 				}
 				b.wall = right
-				b.do(schema.UseFormat{Format: formatDates})
+				b.do(schema.UseFormat{Format: schema.FormatDates})
 				s := b.m.Schedules()[0]
 				if s.IsOverdue(b.m.unix) || !s.IsOverdue(b.m.unix+anHour) {
 					t.Errorf("%s, runs %s in format %d: %+v at %d", name, dates, format, s, b.m.unix)
@@ -215,7 +215,7 @@ func TestWrongDateDoesNotSilenceASchedule(t *testing.T) {
 }
 
 func TestServersThatAreOffAtNightKeepAMonthlyPeriod(t *testing.T) {
-	b := newJobBench(t, formatDates)
+	b := newJobBench(t, schema.FormatDates)
 	a := jobRequest("ann", "report", "db")
 	a.Once = aDay
 	for range 3 {

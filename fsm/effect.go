@@ -60,7 +60,7 @@ func (m *Machine) effect(ask schema.Ask, c schema.Command) schema.Result {
 	case schema.Forget:
 		return m.forget(c)
 	case schema.OrderOpen:
-		return m.orderClerk().orderOpen(ask, c)
+		return m.orderClerk().Open(ask, c)
 	case schema.OrderReport:
 		return m.reportOrder(c)
 	case schema.OrderEnd:
@@ -131,7 +131,7 @@ func (m *Machine) effect(ask schema.Ask, c schema.Command) schema.Result {
 	case schema.Dismiss:
 		return m.dismissJobs(c)
 	case schema.Reopen:
-		return m.jobClerk().reopen(c)
+		return m.jobClerk().Reopen(c)
 	}
 	return refused(noRule)
 }

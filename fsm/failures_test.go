@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
@@ -181,7 +182,7 @@ func TestWhatClosesAFailure(t *testing.T) {
 }
 
 func TestFullLedgerClosesNothingEarly(t *testing.T) {
-	const calls = 4 * maxOpenFailures
+	const calls = 4 * jobs.MaxOpenFailures
 	for seed := range uint64(20) {
 		rng, story := rand.New(rand.NewPCG(seed, 0)), "z asks other"
 		winner := rng.IntN(calls)
@@ -203,7 +204,7 @@ func TestFullLedgerClosesNothingEarly(t *testing.T) {
 }
 
 func TestLateSuccessesOfManyRunsLeaveNoFailure(t *testing.T) {
-	const runs = 2 * maxOpenFailures
+	const runs = 2 * jobs.MaxOpenFailures
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var steps []string

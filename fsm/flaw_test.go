@@ -10,7 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/internal/runs"
 	"github.com/lockerd/lockerd/fsm/internal/wire"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -153,15 +155,15 @@ func TestReadingBackNoticesWhatARestoreWouldLack(t *testing.T) {
 		p.mustApply(t, schema.Ask{}, schema.UseFormat{Format: schema.LatestFormat}, schema.NodeJoin{Name: "n", Nonce: [16]byte{1}},
 			schema.NoteHosts{Set: []schema.Host{{Origin: schema.Origin{Host: "h1", Boot: "x"}}}}, schema.SetSlots{Lock: "p", Count: 4, PerUser: 2})
 		p.mustApply(t, schema.Ask{Node: 1, Seq: 1}, schema.Dismiss{Selection: schema.Selection{Lock: "x"}, For: 1000})
-		s, failed := p.running.Snapshot(), &JobRun{}
-		s.histories = []*history{{name: "a"}, {name: "b"}}
-		s.results.Results = []*JobResult{{JobID: schema.JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
+		s, failed := p.running.Snapshot(), &jobs.Run{}
+		s.histories = []*runs.History{{Lock: "a"}, {Lock: "b"}}
+		s.results.Results = []*jobs.Result{{JobID: schema.JobID{Lock: "a"}, Last: failed, Failure: failed, Failures: 2}}
 		return s
 	}
 	for lost, change := range map[string]func(*Snapshot){
 		"nothing":           func(*Snapshot) {},
 		"a history":         func(s *Snapshot) { s.histories = s.histories[1:] },
-		"a history's name":  func(s *Snapshot) { s.histories[1].name = "a" },
+		"a history's name":  func(s *Snapshot) { s.histories[1].Lock = "a" },
 		"a result":          func(s *Snapshot) { s.results.Results = nil },
 		"a result's run":    func(s *Snapshot) { s.results.Results[0].Failure = nil },
 		"a failure":         func(s *Snapshot) { s.results.Results[0].Failures-- },

@@ -181,10 +181,10 @@ func (m *Machine) guestEnded(guest *schema.Hold) {
 	}
 }
 
-// releaseLingering is recordLate for a hold that lingers.
+// releaseLingering is RecordLate for a hold that lingers.
 func (m *Machine) releaseLingering(c *claim, exit schema.Exit) schema.Result {
 	h, d := *c.hold, *c.hold.Detail
-	exit = m.entryTime().lateExit(h.Ending.Cause, d.Exit, exit, h.Call.Name != "" && !d.Job.Reports)
+	exit = m.entryTime().LateExit(h.Ending.Cause, d.Exit, exit, h.Call.Name != "" && !d.Job.Reports)
 	if exit != d.Exit {
 		d.Exit, h.Detail = exit, &d
 		m.replaceHold(c, &h)

@@ -33,7 +33,7 @@ func tableWithOnceJobs(t testing.TB) *Machine {
 
 func TestEachOfManyJobsUnderOneLockRunsOnce(t *testing.T) {
 	b := newJobBench(t, schema.FormatOnceJobs)
-	for i := range maxOnceJobs {
+	for i := range schema.MaxOnceJobs {
 		b.run(onceRequest(fmt.Sprint("job", i)), 0, schema.Exited(0))
 	}
 	b.wantOpen("")
@@ -98,7 +98,7 @@ func TestNamedRunWithoutAStatusStaysOpenUntilASuccess(t *testing.T) {
 		"undo": "", "gone 0": "", "left gone 0": "", "release, 0": "", "dead, release, gone, release, release, 0": "",
 	} {
 		t.Run(holds, func(t *testing.T) {
-			b := newJobBench(t, formatStatuses)
+			b := newJobBench(t, schema.FormatStatuses)
 			for steps := range strings.SplitSeq(holds, ", ") {
 				b.hold(libraryRequest(), steps)
 			}
@@ -113,7 +113,7 @@ func TestNamedRunWithoutAStatusStaysOpenUntilASuccess(t *testing.T) {
 }
 
 func TestOnlyNamedRunsOfTheNewFormatNeedAStatus(t *testing.T) {
-	for format, name := range map[uint64]string{formatStatuses - 1: "export", formatStatuses: ""} {
+	for format, name := range map[uint64]string{schema.FormatStatuses - 1: "export", schema.FormatStatuses: ""} {
 		b := newJobBench(t, format)
 		a := libraryRequest()
 		a.Call.Name, a.Record = name, true
@@ -124,7 +124,7 @@ func TestOnlyNamedRunsOfTheNewFormatNeedAStatus(t *testing.T) {
 }
 
 func TestResultsWithoutAJobNameAreEvictedFirst(t *testing.T) {
-	for format, kept := range map[uint64]bool{formatNamedFirst - 1: false, formatNamedFirst: true} {
+	for format, kept := range map[uint64]bool{schema.FormatNamedFirst - 1: false, schema.FormatNamedFirst: true} {
 		b := newJobBench(t, format)
 		b.do(schema.SetMemory{Bytes: 64 << 20})
 		named := jobRequest("ann", "backup", "db")

@@ -78,14 +78,14 @@ func TestCheckFindsDamagedOrders(t *testing.T) {
 		damage func(m *Machine)
 	}{
 		"two orders with one id":    {"I14", edit(2, func(o *schema.Order) { o.ID = 1 })},
-		"an id above the last one":  {"I14", func(m *Machine) { m.orders.last = 4 }},
+		"an id above the last one":  {"I14", func(m *Machine) { m.orders.Last = 4 }},
 		"two orders with one nonce": {"I14", edit(5, func(o *schema.Order) { o.Nonce[0] = 1 })},
 		"closed among open":         {"I14", edit(4, func(o *schema.Order) { o.State = schema.OrderClosed })},
 		"open among closed":         {"I14", edit(5, func(o *schema.Order) { o.State = schema.OrderThawing })},
 		"no user":                   {"I14", edit(1, func(o *schema.Order) { o.By = "" })},
 		"too many closed orders": {"I14", func(m *Machine) {
 			for range schema.MaxClosed {
-				m.orders.closed = append(m.orders.closed, m.orders.closed[0])
+				m.orders.Closed = append(m.orders.Closed, m.orders.Closed[0])
 			}
 		}},
 		"no parts":                       {"I15", edit(1, func(o *schema.Order) { o.Parts = nil })},

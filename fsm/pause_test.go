@@ -74,7 +74,7 @@ func TestRecoveredTableKeepsHoldsAndGrantsNothingUntilSettled(t *testing.T) {
 		if c := m.Counts(); c.Waits+c.Nodes+c.Orders != 0 {
 			t.Fatalf("seed %d: the recovered table has waiters, nodes or orders: %+v", seed, c)
 		}
-		if len(before.orders.open) == 0 && m.Snapshot().HoldsDigest() != before.HoldsDigest() { // an order may end its hold
+		if len(before.orders.Open) == 0 && m.Snapshot().HoldsDigest() != before.HoldsDigest() { // an order may end its hold
 			t.Fatalf("seed %d: the holds have changed", seed)
 		}
 		for s := (&script{b: b[2000:], table: m}); !s.done(); {

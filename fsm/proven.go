@@ -3,7 +3,6 @@ package fsm
 import (
 	"slices"
 
-	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -27,31 +26,4 @@ func (m *Machine) borrowsID(a *schema.Acquire) bool {
 		r := &c.wait.Request
 		return isForeign(r.Proven, r.PublicID, r.UserName())
 	})
-}
-
-// selectsProven reports whether a selected job remembers a run of a proven user.
-func (rs *results) selectsProven(s schema.Selection) bool {
-	isProven := func(r *JobRun) bool { return r != nil && r.proven }
-	return slices.ContainsFunc(rs.all(), func(j *JobResult) bool {
-		return s.Has(j.Lock, j.User) && s.HasName(j.Name) && slices.ContainsFunc(j.runs(), isProven)
-	})
-}
-
-// runs returns the runs that a result remembers. Some may be nil.
-func (j *JobResult) runs() []*JobRun {
-	list := []*JobRun{j.Last, j.Success, j.Failure, j.previous}
-	for _, f := range j.entries().open {
-		list = append(list, f.last)
-	}
-	return list
-}
-
-// provenFields is fields from FormatProven on.
-func (j *JobResult) provenFields(f *wire.Fields) {
-	j.ledgerFields(f)
-	for _, r := range j.runs() {
-		if r != nil {
-			f.Flag(&r.proven)
-		}
-	}
 }

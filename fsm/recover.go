@@ -37,7 +37,7 @@ func (m *Machine) Recover(unix uint32, settle schema.Millis) {
 	m.events = nil
 	m.forgetPressed()
 	m.floor = m.liftCounters(uint64(unix) * fencesPerSecond)
-	m.orders.last = max(m.orders.last, schema.OrderID(unix))
+	m.orders.Last = max(m.orders.Last, schema.OrderID(unix))
 	m.settled, _ = schema.Expiry(m.now, settle)
 }
 

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockerd/lockerd/fsm/internal/runs"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -149,8 +151,8 @@ func contentsOf(m *Machine) any {
 	s := m.Snapshot()
 	holds, waits := s.holdsByFence(), s.Waits()
 	s.holds, s.waits = shared[schema.Hold]{}, shared[schema.Wait]{}
-	slices.SortFunc(s.histories, func(a, b *history) int { return strings.Compare(a.name, b.name) })
-	slices.SortFunc(s.results.Results, func(a, b *JobResult) int { return a.Compare(b.JobID) })
+	slices.SortFunc(s.histories, func(a, b *runs.History) int { return strings.Compare(a.Lock, b.Lock) })
+	slices.SortFunc(s.results.Results, func(a, b *jobs.Result) int { return a.Compare(b.JobID) })
 	for _, o := range s.sessions {
 		for i, a := range o.answers {
 			o.answers[i] = answer{seq: a.seq, result: new(a.value())}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"unsafe"
 
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -301,8 +302,8 @@ func TestLostWaiterHasFailedUntilItsClientIsHeard(t *testing.T) {
 
 func TestOnlyAnAcceptedStatusFinishesAJobThatGivesWay(t *testing.T) {
 	for exit, opens := range map[schema.Exit]bool{schema.Accepted(0): false, schema.Exited(0): true} {
-		run := JobRun{Fence: 1, Cause: schema.CauseDrained, Exit: exit, Job: schema.Job{Reports: true, Resumes: true}}
-		if run.opens() != opens || run.Job.Judge(schema.CauseBroken, exit) != schema.VerdictFailed {
+		run := jobs.Run{Fence: 1, Cause: schema.CauseDrained, Exit: exit, Job: schema.Job{Reports: true, Resumes: true}}
+		if run.Opens() != opens || run.Job.Judge(schema.CauseBroken, exit) != schema.VerdictFailed {
 			t.Errorf("exit %d opens a failure: %v", exit, !opens)
 		}
 	}

@@ -23,7 +23,7 @@ func (m *Machine) removeServer(c schema.RemoveServer) schema.Result {
 	}
 	m.removed = list
 	if c.Name != "" {
-		m.orderClerk().nameLost(c.Name, schema.OrderNodeLeft)
+		m.orderClerk().NameLost(c.Name, schema.OrderNodeLeft)
 		m.grantWaiters()
 	}
 	return schema.Result{}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/lockerd/lockerd/fsm/internal/runs"
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/share"
@@ -11,7 +12,7 @@ import (
 
 func (m *Machine) setMemory(c schema.SetMemory) schema.Result {
 	if m.memory == 0 {
-		m.histories.assignUsers()
+		m.histories.AssignUsers()
 	}
 	m.memory = int64(c.Bytes)
 	return schema.Result{}
@@ -116,9 +117,9 @@ func (m *Machine) Fills(now schema.Millis) []share.Fill {
 		return nil
 	}
 	var schedules share.Counts
-	needed := m.runClerk().neededSchedules(now)
+	needed := m.runClerk().Needed(now)
 	for _, h := range needed {
-		schedules.Add(h.user, h.weight())
+		schedules.Add(h.User, h.Weight())
 	}
 	ofClaim := func(c *claim) (user, lock string) {
 		if c.hold != nil {
@@ -132,7 +133,7 @@ func (m *Machine) Fills(now schema.Millis) []share.Fill {
 	return []share.Fill{
 		withPrefix(fill(&m.held, share.Holds), m.holds.claims, ofClaim),
 		withPrefix(fill(&m.waiting, share.Waiters), m.waits.claims, ofClaim),
-		withPrefix(fill(&schedules, share.Schedules), needed, func(h *history) (user, lock string) { return h.user, h.name }),
+		withPrefix(fill(&schedules, share.Schedules), needed, func(h *runs.History) (user, lock string) { return h.User, h.Lock }),
 	}
 }
 
@@ -160,7 +161,7 @@ func (m *Machine) checkShares() error {
 	for _, c := range slices.Concat(m.holds.claims, m.waits.claims) {
 		counted.countShare(c, 1)
 	}
-	if !m.held.Equal(&counted.held) || !m.waiting.Equal(&counted.waiting) || !m.histories.countsAgree() {
+	if !m.held.Equal(&counted.held) || !m.waiting.Equal(&counted.waiting) || !m.histories.CountsAgree() {
 		return fmt.Errorf("I8: the counts of the users are wrong: the holds take %d bytes, and the waiters %d", counted.held.Total(), counted.waiting.Total())
 	}
 	return nil
@@ -175,6 +176,6 @@ func (s *Snapshot) appendMemory(b []byte) []byte {
 
 func readMemory(r *wire.Reader, m *Machine) {
 	if m.format >= schema.FormatShares {
-		m.memory, m.histories.nextSweep = int64(r.UpTo(schema.MaxMemory, "memory")), schema.ReadMillis(r)
+		m.memory, m.histories.NextSweep = int64(r.UpTo(schema.MaxMemory, "memory")), schema.ReadMillis(r)
 	}
 }

@@ -68,7 +68,7 @@ func (t *twin) finalExit(h schema.Hold, cause schema.Cause, exit schema.Exit) sc
 	return exit
 }
 
-// lateExit returns the Exit of a lingering hold after a release.
+// LateExit returns the Exit of a lingering hold after a release.
 func (t *twin) lateExit(h schema.Hold, told schema.Exit) schema.Exit {
 	had := h.Detail.Exit
 	isUnseen := t.format >= schema.FormatDeaths && had == schema.ExitUnknown && h.Call.Name != ""

@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/lockerd/lockerd/fsm/internal/orders"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -130,7 +131,7 @@ func (t *twin) reportOrder(c schema.OrderReport) {
 	}
 }
 
-// endOrder ends an order if it has not ended yet. It closes the order if all nodes are done
+// end ends an order if it has not ended yet. It closes the order if all nodes are done
 // with it.
 func (t *twin) endOrder(o *schema.Order, reason schema.OrderReason, who, text string) {
 	if o.State < schema.OrderThawing {
@@ -168,19 +169,19 @@ func (t *twin) dueOrders() {
 		timed := o.Timeout != 0 && after(o.Went, o.Timeout)
 		switch {
 		case o.State == schema.OrderPreparing && after(o.Opened, 60_000):
-			t.endOrder(o, schema.OrderFailed, "", missingParts(o, schema.PartReady, "not ready", 60_000))
+			t.endOrder(o, schema.OrderFailed, "", orders.MissingParts(o, schema.PartReady, "not ready", 60_000))
 		case o.State == schema.OrderPreparing:
 		case timed:
 			t.endOrder(o, schema.OrderDeadline, "", "")
 		case o.State == schema.OrderFreezing && o.Within != 0 && after(o.Went, o.Within):
-			t.endOrder(o, schema.OrderFailed, "", missingParts(o, schema.PartFrozen, "not done", o.Within))
+			t.endOrder(o, schema.OrderFailed, "", orders.MissingParts(o, schema.PartFrozen, "not done", o.Within))
 		case o.State == schema.OrderFreezing && o.Within == 0 && after(o.Went, 60_000):
-			t.endOrder(o, schema.OrderFailed, "", missingParts(o, schema.PartFrozen, "not frozen", 60_000))
+			t.endOrder(o, schema.OrderFailed, "", orders.MissingParts(o, schema.PartFrozen, "not frozen", 60_000))
 		}
 	})
 }
 
-// nodeLost ends the orders that need a node which is disconnected or gone.
+// NodeLost ends the orders that need a node which is disconnected or gone.
 func (t *twin) nodeLost(n schema.Node, reason schema.OrderReason) {
 	for i := range t.orders {
 		o := &t.orders[i]
@@ -198,7 +199,7 @@ func (t *twin) nodeLost(n schema.Node, reason schema.OrderReason) {
 	}
 }
 
-// nameLost ends the orders that need a node of this name.
+// NameLost ends the orders that need a node of this name.
 func (t *twin) nameLost(name string, reason schema.OrderReason) {
 	t.eachOpen(func(o *schema.Order) {
 		if slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.Name == name }) {
@@ -207,7 +208,7 @@ func (t *twin) nameLost(name string, reason schema.OrderReason) {
 	})
 }
 
-// holdEnded ends the orders that belong to a hold that has ended.
+// HoldEnded ends the orders that belong to a hold that has ended.
 func (t *twin) holdEnded(f schema.Fence) {
 	t.eachOpen(func(o *schema.Order) {
 		if o.Fence == f {

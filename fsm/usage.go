@@ -6,17 +6,17 @@ import "github.com/lockerd/lockerd/fsm/schema"
 // [Machine.Fills]. The parameter now is the replicated time, which passes also while no entry is applied.
 func (m *Machine) Usage(now schema.Millis) []schema.Usage {
 	parts := 0
-	for _, o := range m.orders.open {
+	for _, o := range m.orders.Open {
 		parts += len(o.Parts)
 	}
 	prefixes, _ := m.pauses.Find(schema.ScopeLock, "")
 	var list []schema.Usage
 	if m.memory == 0 {
-		list = []schema.Usage{{What: "remembered names of --once", Used: len(m.runClerk().neededSchedules(now)), Max: schema.MaxSchedules, Remedy: "use fewer lock names or shorter windows"}}
+		list = []schema.Usage{{What: "remembered names of --once", Used: len(m.runClerk().Needed(now)), Max: schema.MaxSchedules, Remedy: "use fewer lock names or shorter windows"}}
 	}
 	return append(list, []schema.Usage{
 		{What: "registered nodes", Used: len(m.sessions), Max: schema.MaxSessions, Remedy: "look for nodes that restart all the time"},
-		{What: "open orders", Used: len(m.orders.open), Max: schema.MaxOpenOrders, Remedy: "see lockctl orders, and end some"},
+		{What: "open orders", Used: len(m.orders.Open), Max: schema.MaxOpenOrders, Remedy: "see lockctl orders, and end some"},
 		{What: "nodes in open orders", Used: parts, Max: schema.MaxOpenParts, Remedy: "see lockctl orders, and end some"},
 		{What: "pauses", Used: len(m.pauses), Max: schema.MaxPauses, Remedy: "see lockctl pauses, and resume some"},
 		{What: "paused prefixes", Used: prefixes, Max: schema.MaxPrefixes, Remedy: "see lockctl pauses, and resume some"},

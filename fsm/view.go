@@ -19,7 +19,7 @@ func (m *Machine) NextDeadline() (schema.Millis, bool) {
 	if m.settled != 0 && (!ok || m.settled < at) {
 		at, ok = m.settled, true
 	}
-	for _, o := range m.orders.open {
+	for _, o := range m.orders.Open {
 		if end, timed := o.Deadline(); timed && (!ok || end < at) {
 			at, ok = end, true
 		}
@@ -189,7 +189,7 @@ func (m *Machine) OldestWait() *schema.Wait {
 func (m *Machine) Counts() schema.Counts {
 	return schema.Counts{
 		Locks: m.locks.n, Holds: len(m.holds.claims), Waits: len(m.waits.claims),
-		Nodes: len(m.sessions), Orders: len(m.orders.open), Order: m.orders.last, Ended: m.orders.ended, Fence: m.fence, Ticket: m.ticket,
+		Nodes: len(m.sessions), Orders: len(m.orders.Open), Order: m.orders.Last, Ended: m.orders.Ended, Fence: m.fence, Ticket: m.ticket,
 		Floor: m.floor,
 	}
 }

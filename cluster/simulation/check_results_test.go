@@ -10,6 +10,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -138,7 +139,7 @@ func (j *fateJob) closedAt() time.Time {
 func (f *fates) noteLostWaiters(m *fsm.Machine, e schema.Entry) {
 	for _, p := range e.Proposals {
 		c, _ := p.Command.(schema.GiveUp)
-		isRecord := func(r *fsm.JobResult) bool { return r.Request != 0 && r.Failure.Owner == c.Owner }
+		isRecord := func(r *jobs.Result) bool { return r.Request != 0 && r.Failure.Owner == c.Owner }
 		if !c.Lost || !slices.ContainsFunc(m.Results(c.Locks[0]), isRecord) {
 			continue
 		}

@@ -499,7 +499,7 @@ func readDetail(r *wire.Reader, h *Hold) {
 // FormatYield is the first format with [Yield] and [Vacate].
 const FormatYield = 8
 
-// Yield says when the hold of a request gives way: see the package comment. It needs a Notice, and format 8.
+// Yield says when the hold of a request gives way: see the comment of package fsm. It needs a Notice, and format 8.
 type Yield struct {
 	// If PreemptAfter is not 0, the hold gives way to a waiter with a higher Priority, once it has lasted
 	// this long. It gives way to a Vacate at any time.

@@ -18,7 +18,7 @@ const (
 	maxGaps = 256
 )
 
-// Clock knows the time that the table has not counted: see Time in the package comment. It is a
+// Clock knows the time that the table has not counted: see Time in the comment of package fsm. It is a
 // value that later entries do not change. The zero Clock has missed nothing.
 type Clock struct {
 	synced Moment // the table's time and the Unix time should advance together from here

@@ -30,7 +30,7 @@ const (
 // other Busy result has a Reason.
 func (r Result) HeadStart() bool { return r.Code == Busy && r.Reason != "" }
 
-// Contact says how far a hold with Failover is from losing its locks: see the package comment.
+// Contact says how far a hold with Failover is from losing its locks: see the comment of package fsm.
 type Contact uint8
 
 const (

@@ -257,3 +257,18 @@ func ReadFormat(r *wire.Reader) uint64 {
 	}
 	return v
 }
+
+// FormatStatuses is the first format in which a named job needs an exit status to be in order.
+const FormatStatuses = 15
+
+// FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
+const FormatPeriods = 7
+
+// MaxOnceJobs limits the job names of one schedule.
+const MaxOnceJobs = 1024
+
+// FormatDates is the first format in which a wrong date does not lengthen the period of a schedule.
+const FormatDates = 12
+
+// FormatNamedFirst is the first format in which every result with a job name outlasts those without one.
+const FormatNamedFirst = 15

@@ -330,7 +330,7 @@ func (c GiveUp) validateCall() error {
 // FormatLedger is the first format in which a job with a Call has a ledger, and which has FailedCall.Spare.
 const FormatLedger = 13
 
-// FormatResults is the first format with [Job], fsm.JobResult, [ExitSaved], [GiveUp] and [Dismiss].
+// FormatResults is the first format with [Job], jobs.Result, [ExitSaved], [GiveUp] and [Dismiss].
 const FormatResults = 9
 
 // Job has the facts that a client states about its work. They are dropped below [FormatResults].

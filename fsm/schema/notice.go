@@ -28,7 +28,7 @@ func (h *Hold) KeptForChild() bool {
 	return h.Facts().Kept == fact.KeptChild
 }
 
-// This file has the rules for named holders that report no status: see Results in the package comment.
+// This file has the rules for named holders that report no status: see Results in the comment of package fsm.
 
 // FormatDeaths is the first format with [NoteExit], [ExitDied], [ExitLeft], Acquire.SignsOff and Event.WantsExit.
 const FormatDeaths = 12
@@ -242,7 +242,7 @@ type Ending struct {
 	By    string // empty with CauseLimit
 	At    Millis // Hold.Notice counts from here
 
-	// These fields need CauseBroken and format 15: see Wary breaks in the package comment.
+	// These fields need CauseBroken and format 15: see Wary breaks in the comment of package fsm.
 	Wary     bool `json:",omitempty"` // as in the [Break]
 	Outlived bool `json:",omitempty"` // the holder was seen alive when its time was over
 }
@@ -250,7 +250,7 @@ type Ending struct {
 // EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer
 // with a Failover: a holder that is cut off works on until that time has passed since its last renewal.
 // The answer to a later renewal tells of the Ending, so renewals gain at most Failover in all.
-// The result is 0 if no time ends the hold: see Awaited holds, Wary breaks and Giving way in the package comment.
+// The result is 0 if no time ends the hold: see Awaited holds, Wary breaks and Giving way in the comment of package fsm.
 func (h *Hold) EndingTime() Millis {
 	if h.GivingWay() {
 		return 0
@@ -563,7 +563,7 @@ func (h *Hold) Intruder() string {
 	return h.Detail.Intruder
 }
 
-// This file has the rule for the break of a living holder: see Wary breaks in the package comment.
+// This file has the rule for the break of a living holder: see Wary breaks in the comment of package fsm.
 
 // FormatWary is the first format with Break.Wary.
 const FormatWary = 15

@@ -88,7 +88,7 @@ type SetSlots struct {
 	PerUser uint32 `json:",omitempty"`
 
 	// These fields need a Count, and format 13.
-	Fair    bool   `json:",omitempty"` // users take turns: see the package comment
+	Fair    bool   `json:",omitempty"` // users take turns: see the comment of package fsm
 	MaxHold Millis `json:",omitempty"` // a request needs a Limit, and at most this one; 0 allows any
 
 	limitedAt Millis // in the table: the steady time at which MaxHold was last lowered
@@ -212,7 +212,7 @@ const FormatShares = 8
 const MaxMemory = 1 << 50
 
 // SetMemory says how much memory the smallest server may use. The bounds of the table follow from this number,
-// so they are the same on all replicas: see Shares in the package comment. A lower number ends no claim.
+// so they are the same on all replicas: see Shares in the comment of package fsm. A lower number ends no claim.
 type SetMemory struct{ Bytes uint64 }
 
 func (SetMemory) kind() byte { return kindSetMemory }

@@ -397,7 +397,7 @@ func drift() schema.Ticket {
 	{
 		Name: "long-window", About: "a run that has ended counts for three times the window",
 		Check:    "no skip without a run",
-		Patches:  []Patch{{"fsm/run.go", "if run != nil && m.covers(&run.Start, asked, a.Once) {", "if run != nil && m.covers(&run.Start, asked, 3*a.Once) {"}},
+		Patches:  []Patch{{"fsm/internal/runs/book.go", "if run != nil && k.Covers(&run.Start, asked, a.Once) {", "if run != nil && k.Covers(&run.Start, asked, 3*a.Once) {"}},
 		Workload: "once", Nodes: 3,
 	},
 	{

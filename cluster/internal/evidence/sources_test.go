@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/internal/hosts"
-	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -143,7 +143,7 @@ func TestTheDeathOfANamedHolderIsAFailure(t *testing.T) {
 		s := newScene(t)
 		s.play("connect s1\nconnect w1\nwait 1s\ntake a w1 named\ntake a s1\nlose w1")
 		judge(s)
-		failed := slices.ContainsFunc(s.table.Results("a"), func(j *fsm.JobResult) bool { return j.Failure != nil })
+		failed := slices.ContainsFunc(s.table.Results("a"), func(j *jobs.Result) bool { return j.Failure != nil })
 		if s.table.Hold(1) != nil || !failed {
 			t.Errorf("%s: failed is %v\n%s", name, failed, &s.out)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -61,7 +62,7 @@ func (j *job) earlierFailures(p *present, until int64) (list []result) {
 		list = append(list, j.recent[i])
 	}
 	return slices.DeleteFunc(list, func(r result) bool {
-		return slices.ContainsFunc(p.results, func(v *fsm.JobResult) bool { return v.Failure != nil && v.Failure.Fence == r.fence })
+		return slices.ContainsFunc(p.results, func(v *jobs.Result) bool { return v.Failure != nil && v.Failure.Fence == r.fence })
 	})
 }
 

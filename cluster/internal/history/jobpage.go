@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -30,10 +31,10 @@ func (e *pageEnd) cut() {
 }
 
 // resultsOfPage returns the results of the first locks that fill a page. It is for a query that lists every lock with a result.
-func (q *JobQuery) resultsOfPage(m *fsm.Machine) (results []*fsm.JobResult) {
+func (q *JobQuery) resultsOfPage(m *fsm.Machine) (results []*jobs.Result) {
 	end := pageEnd{q: q}
 	wantsAll := len(q.User)+len(q.Job) == 0 && !q.Named
-	wanted := func(j *fsm.JobResult) bool { return q.wantsJob(j.User, j.Name) }
+	wanted := func(j *jobs.Result) bool { return q.wantsJob(j.User, j.Name) }
 	for _, lock := range m.LocksWithResults() {
 		if q.wantsName(lock) && (wantsAll || slices.ContainsFunc(m.Results(lock), wanted)) {
 			end.add(lock)

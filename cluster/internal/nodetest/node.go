@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
@@ -320,7 +321,7 @@ func (n *Node) Counts() schema.Counts {
 }
 
 // Results returns the results of the jobs of a lock.
-func (n *Node) Results(lock string) []*fsm.JobResult {
+func (n *Node) Results(lock string) []*jobs.Result {
 	n.Mu.Lock()
 	defer n.Mu.Unlock()
 	return n.m.Results(lock)

@@ -46,6 +46,14 @@ var bans = []ban{
 		"a program can use the types of the HTTP API without linking anything else",
 	},
 	{
+		"./fsm/internal/wire", "./...",
+		"the encoding of numbers and texts knows no record",
+	},
+	{
+		"./fsm/schema", "./fsm/... -./fsm/internal/wire",
+		"a package that only sends a command does not get the table",
+	},
+	{
 		"./transport/...", "./client/... ./cluster/... ./fsm/...",
 		"clients and servers share the protocol, so it depends on neither",
 	},

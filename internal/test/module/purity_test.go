@@ -138,14 +138,13 @@ var orderFree = map[string]string{
 	"checkIndexes":      "it only adds up numbers",
 	"claims":            "its result is sorted by age",
 	"Unrenewed":         "the table sorts its result",
-	"unsorted":          "its callers sort the result, or treat each element by itself",
-	"Results":           "its callers sort the result, or treat each element by itself",
-	"AllResults":        "its callers sort the result, or treat each element by itself",
-	"LocksWithResults":  "its caller sorts the result",
+	"Book.All":          "its callers sort the result, or treat each element by itself",
+	"Book.Of":           "its callers sort the result, or treat each element by itself",
+	"Book.Locks":        "its caller sorts the result",
 	"HoldsWithWarnings": "the table never calls it, and its caller treats each element by itself",
 	"closeJob":          "it sorts the elements",
 	"shareSchedule":     "it changes each job that it finds by itself",
-	"takeBackLost":      "it treats each element by itself",
+	"TakeBackLost":      "it treats each element by itself",
 	"formerPrograms":    "its callers treat each element by itself",
 	"repeatedJob":       "it returns a name only if all elements agree",
 	"countForCap":       "it treats each element by itself",
@@ -180,8 +179,8 @@ func nondeterminism(t *testing.T, fset *token.FileSet, files []*ast.File) []viol
 			switch n := n.(type) {
 			case *ast.FuncDecl:
 				in = n.Name.Name
-				if in == "apply" && n.Recv != nil { // every event has this method
-					in = types.ExprString(n.Recv.List[0].Type) + ".apply"
+				if n.Recv != nil && slices.Contains([]string{"apply", "All", "Of", "Locks"}, in) { // many types have these methods
+					in = receiver(n).Name + "." + in
 				}
 			case *ast.Ident:
 				if name := impureName(pkg, info.Uses[n]); name != "" {

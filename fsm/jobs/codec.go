@@ -1,4 +1,4 @@
-package fsm
+package jobs
 
 import (
 	"math"
@@ -16,7 +16,7 @@ const (
 	leastOpenFailure = 16
 )
 
-func (r *JobRun) fields(f *wire.Fields) {
+func (r *Run) fields(f *wire.Fields) {
 	wire.NumberField(f, &r.Fence)
 	f.Text(&r.Owner, schema.MaxOwner, "owner")
 	f.Text(&r.Host, schema.MaxHost, "host name")
@@ -30,7 +30,7 @@ func (r *JobRun) fields(f *wire.Fields) {
 	f.Flag(&r.Pooled)
 }
 
-func (r *JobRun) callFields(f *wire.Fields) {
+func (r *Run) callFields(f *wire.Fields) {
 	r.Call.Fields(f)
 	f.Text(&r.Program, schema.MaxProgram, "command")
 	f.Text(&r.Reason, schema.MaxHoldReason, "reason")
@@ -38,18 +38,18 @@ func (r *JobRun) callFields(f *wire.Fields) {
 	wire.NumberField(f, &r.request)
 }
 
-func (r *JobRun) sameJobFields(f *wire.Fields) {
+func (r *Run) sameJobFields(f *wire.Fields) {
 	f.Flag(&r.implied)
 	wire.NumberField(f, &r.steadyCall)
 	wire.NumberField(f, &r.steadyEnd)
 }
 
-func (j *JobResult) fields(f *wire.Fields) {
+func (j *Result) fields(f *wire.Fields) {
 	f.String(&j.Lock, schema.MaxName, "lock name")
 	f.Text(&j.User, schema.MaxOwner, "user name")
 	f.Text(&j.Program, schema.MaxProgram, "command")
 	wire.NumberField(f, &j.Digest)
-	for _, run := range [...]**JobRun{&j.Last, &j.Success, &j.Failure} {
+	for _, run := range [...]**Run{&j.Last, &j.Success, &j.Failure} {
 		optionalRunField(f, run)
 	}
 	wire.NumberField(f, &j.Failures)
@@ -61,11 +61,11 @@ func (j *JobResult) fields(f *wire.Fields) {
 	f.Flag(&j.once)
 }
 
-func optionalRunField(f *wire.Fields, run **JobRun) {
+func optionalRunField(f *wire.Fields, run **Run) {
 	present := *run != nil
 	f.Flag(&present)
 	if present && f.Reads {
-		*run = new(JobRun)
+		*run = new(Run)
 	}
 	if present {
 		(*run).fields(f)
@@ -73,13 +73,13 @@ func optionalRunField(f *wire.Fields, run **JobRun) {
 }
 
 // callFields is fields from FormatCalls on.
-func (j *JobResult) callFields(f *wire.Fields) {
+func (j *Result) callFields(f *wire.Fields) {
 	j.fields(f)
 	f.Text(&j.Name, schema.MaxName, "job name")
 	wire.NumberField(f, &j.Call)
 	wire.NumberField(f, &j.Request)
 	optionalRunField(f, &j.previous)
-	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
+	for _, r := range [...]*Run{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
 			r.callFields(f)
 		}
@@ -87,9 +87,9 @@ func (j *JobResult) callFields(f *wire.Fields) {
 }
 
 // sameJobFields is fields from FormatSameJob on.
-func (j *JobResult) sameJobFields(f *wire.Fields) {
+func (j *Result) sameJobFields(f *wire.Fields) {
 	j.callFields(f)
-	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
+	for _, r := range [...]*Run{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
 			r.sameJobFields(f)
 		}
@@ -97,9 +97,9 @@ func (j *JobResult) sameJobFields(f *wire.Fields) {
 }
 
 // deathFields is fields from FormatDeaths on.
-func (j *JobResult) deathFields(f *wire.Fields) {
+func (j *Result) deathFields(f *wire.Fields) {
 	j.sameJobFields(f)
-	for _, r := range [...]*JobRun{j.Last, j.Success, j.Failure, j.previous} {
+	for _, r := range [...]*Run{j.Last, j.Success, j.Failure, j.previous} {
 		if r != nil {
 			f.Flag(&r.strict)
 		}
@@ -107,15 +107,15 @@ func (j *JobResult) deathFields(f *wire.Fields) {
 }
 
 // ledgerFields is fields from FormatLedger on.
-func (j *JobResult) ledgerFields(f *wire.Fields) {
+func (j *Result) ledgerFields(f *wire.Fields) {
 	j.deathFields(f)
-	for _, r := range [...]*JobRun{j.Last, j.Failure} {
+	for _, r := range [...]*Run{j.Last, j.Failure} {
 		if r != nil {
 			f.Flag(&r.spare)
 		}
 	}
 	l := j.entries()
-	wire.ListField(f, &l.open, maxOpenFailures, leastOpenFailure, "open failures", func(v *openFailure) { v.fields(f) })
+	wire.ListField(f, &l.open, MaxOpenFailures, leastOpenFailure, "open failures", func(v *openFailure) { v.fields(f) })
 	wire.ListField(f, &l.closed, maxClosedRequests, 1, "closed failures", func(v *uint64) { wire.NumberField(f, v) })
 	if f.Reads {
 		j.setEntries(l)
@@ -124,7 +124,7 @@ func (j *JobResult) ledgerFields(f *wire.Fields) {
 
 func (v *openFailure) fields(f *wire.Fields) {
 	if f.Reads {
-		v.last = new(JobRun)
+		v.last = new(Run)
 	}
 	v.last.fields(f)
 	v.last.callFields(f)
@@ -140,7 +140,7 @@ func (v *openFailure) fields(f *wire.Fields) {
 }
 
 // agreesWithLedger reports whether the ledger has all of the open failures, or none.
-func (j *JobResult) agreesWithLedger() bool {
+func (j *Result) agreesWithLedger() bool {
 	left := j.Failures
 	for _, f := range j.entries().open {
 		if f.count == 0 || f.count > left {
@@ -152,7 +152,7 @@ func (j *JobResult) agreesWithLedger() bool {
 }
 
 // callListFields is listFields from FormatCalls on.
-func (rs *results) callListFields(f *wire.Fields) {
+func (rs *Book) callListFields(f *wire.Fields) {
 	rs.listFields(f)
 	for i := range rs.mutes {
 		f.Text(&rs.mutes[i].Job, schema.MaxName, "job name")
@@ -160,7 +160,7 @@ func (rs *results) callListFields(f *wire.Fields) {
 }
 
 // sameJobListFields is listFields from FormatSameJob on.
-func (rs *results) sameJobListFields(f *wire.Fields) {
+func (rs *Book) sameJobListFields(f *wire.Fields) {
 	rs.callListFields(f)
 	for i := range rs.forgotten {
 		wire.NumberField(f, &rs.forgotten[i].Unnamed)
@@ -168,27 +168,27 @@ func (rs *results) sameJobListFields(f *wire.Fields) {
 }
 
 // resultFields returns the two lists of fields that a format has.
-func resultFields(format uint64) (lists func(*results, *wire.Fields), result func(*JobResult, *wire.Fields)) {
+func resultFields(format uint64) (lists func(*Book, *wire.Fields), result func(*Result, *wire.Fields)) {
 	if format < schema.FormatCalls {
-		return (*results).listFields, (*JobResult).fields
+		return (*Book).listFields, (*Result).fields
 	}
 	if format < schema.FormatSameJob {
-		return (*results).callListFields, (*JobResult).callFields
+		return (*Book).callListFields, (*Result).callFields
 	}
 	if format < schema.FormatDeaths {
-		return (*results).sameJobListFields, (*JobResult).sameJobFields
+		return (*Book).sameJobListFields, (*Result).sameJobFields
 	}
 	if format < schema.FormatLedger {
-		return (*results).sameJobListFields, (*JobResult).deathFields
+		return (*Book).sameJobListFields, (*Result).deathFields
 	}
 	if format < schema.FormatProven {
-		return (*results).sameJobListFields, (*JobResult).ledgerFields
+		return (*Book).sameJobListFields, (*Result).ledgerFields
 	}
-	return (*results).sameJobListFields, (*JobResult).provenFields
+	return (*Book).sameJobListFields, (*Result).provenFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.
-func (rs *results) listFields(f *wire.Fields) {
+func (rs *Book) listFields(f *wire.Fields) {
 	wire.NumberField(f, &rs.handover)
 	wire.ListField(f, &rs.forgotten, maxForgotten+1, 3, "forgotten failures", func(v *Forgotten) {
 		f.Text(&v.User, schema.MaxOwner, "user name")
@@ -202,32 +202,32 @@ func (rs *results) listFields(f *wire.Fields) {
 	})
 }
 
-// savedResults has the results at one moment, for a snapshot.
-type savedResults struct {
-	Results   []*JobResult // in no order
+// Saved has the results at one moment, for a snapshot.
+type Saved struct {
+	Results   []*Result // in no order
 	Mutes     []Mute
 	forgotten []Forgotten
 	handover  schema.Millis
 }
 
-// save returns the results as they are now.
-func (rs *results) save() savedResults {
-	return savedResults{Results: rs.all(), Mutes: rs.mutes, forgotten: rs.forgotten, handover: rs.handover}
+// Save returns the results as they are now.
+func (rs *Book) Save() Saved {
+	return Saved{Results: rs.All(), Mutes: rs.mutes, forgotten: rs.forgotten, handover: rs.handover}
 }
 
-// write encodes the results for a snapshot.
-func (s *savedResults) write(w *wire.ChunkWriter, format uint64) {
+// Write encodes the results for a snapshot.
+func (s *Saved) Write(w *wire.ChunkWriter, format uint64) {
 	if format < schema.FormatResults {
 		return
 	}
 	lists, result := resultFields(format)
-	w.Buffer = wire.AppendFields(w.Buffer, results{handover: s.handover, forgotten: s.forgotten, mutes: s.Mutes}, lists)
-	sorted := slices.SortedFunc(slices.Values(s.Results), func(a, b *JobResult) int { return a.Compare(b.JobID) })
-	wire.WriteList(w, sorted, func(b []byte, j *JobResult) []byte { return wire.AppendFields(b, *j, result) })
+	w.Buffer = wire.AppendFields(w.Buffer, Book{handover: s.handover, forgotten: s.forgotten, mutes: s.Mutes}, lists)
+	sorted := slices.SortedFunc(slices.Values(s.Results), func(a, b *Result) int { return a.Compare(b.JobID) })
+	wire.WriteList(w, sorted, func(b []byte, j *Result) []byte { return wire.AppendFields(b, *j, result) })
 }
 
-// read decodes the results of a snapshot. If the reader builds no table, it passes each result to drop instead.
-func (rs *results) read(r *wire.Reader, format uint64, drop func(*JobResult)) {
+// Read decodes the results of a snapshot. If the reader builds no table, it passes each result to drop instead.
+func (rs *Book) Read(r *wire.Reader, format uint64, drop func(*Result)) {
 	if format < schema.FormatResults {
 		return
 	}

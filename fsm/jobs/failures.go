@@ -1,4 +1,4 @@
-package fsm
+package jobs
 
 import (
 	"cmp"
@@ -6,6 +6,28 @@ import (
 
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// LateExit returns the Exit of a hold that has ended with cause and had, after a late release has told another one.
+// wantsExit says that its job has a name, and no promise of a status.
+func (t Time) LateExit(cause schema.Cause, had, told schema.Exit, wantsExit bool) schema.Exit {
+	_, known := told.Status()
+	isUnseen := t.Format >= schema.FormatDeaths && wantsExit && had == schema.ExitUnknown
+	switch {
+	case known && had.AwaitsStatus(), isUnseen && told == schema.ExitDied:
+		return told
+	case isUnseen && told == schema.ExitUnknown && cause == schema.CauseProcessGone:
+		return schema.ExitLeft
+	}
+	return had
+}
+
+// isDeath reports whether the run has failed without a status: by a death, a break or an expiry. A job with
+// checkpoints has left more than that, namely its unfinished work.
+func (r *Run) isDeath() bool {
+	_, known := r.Exit.Status()
+	hasOwnStatus := known && (r.Job.Reports || r.Exit != schema.Exited(schema.StatusLost))
+	return r.Fence != 0 && !hasOwnStatus && !r.Job.Resumes && r.Verdict() == schema.VerdictFailed
+}
 
 const (
 	// A user has seen the failure of an attended run that took less than seenWithin, or that Ctrl-C has ended.
@@ -15,45 +37,42 @@ const (
 	maxClosedRequests = 16 // of a ledger
 )
 
-// maxOpenFailures limits the entries of a ledger. Further failures share an entry.
-const maxOpenFailures = 4
+// MaxOpenFailures limits the entries of a ledger. Further failures share an entry.
+const MaxOpenFailures = 4
 
-// opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
-func (r *JobRun) opens() bool {
+// Opens reports whether somebody has to be told of the run. A run that a newer request has replaced was not wanted any more.
+func (r *Run) Opens() bool {
 	return r.Saved() || r.Verdict() == schema.VerdictFailed && r.isNews()
 }
 
-func (r *JobRun) isNews() bool {
+func (r *Run) isNews() bool {
 	status, _ := r.Exit.Status()
 	seen := r.Job.Attended && (r.Waited+r.Took < seenWithin || status == statusInterrupted)
 	return !seen && r.Cause != schema.CauseReplaced
 }
 
-// formatStatuses is the first format in which a named job needs an exit status to be in order.
-const formatStatuses = 15
-
 // owesStatus reports whether a run without a verdict is an open failure.
-func (k *jobClerk) owesStatus(r *JobRun) bool {
-	return k.format >= formatStatuses && r.Call.Name != "" && r.Cause.Class() != schema.Resumed
+func (k *Clerk) owesStatus(r *Run) bool {
+	return k.Format >= schema.FormatStatuses && r.Call.Name != "" && r.Cause.Class() != schema.Resumed
 }
 
-// opens is JobRun.opens with the rule of formatStatuses.
-func (k *jobClerk) opens(r *JobRun) bool {
+// opens is JobRun.opens with the rule of FormatStatuses.
+func (k *Clerk) opens(r *Run) bool {
 	lacksStatus := r.Verdict() == schema.VerdictUnknown && k.owesStatus(r) && r.isNews()
-	return r.opens() || lacksStatus
+	return r.Opens() || lacksStatus
 }
 
 // A remedy is an event that may close failures of its job.
 type remedy struct {
 	kind remedyKind
-	run  *JobRun // nil for byDismissal and byContact
+	run  *Run // nil for byDismissal and byContact
 }
 
 type remedyKind uint8
 
 const (
 	bySuccess    remedyKind = iota
-	byCleanEnd              // see jobClerk.endsCleanly
+	byCleanEnd              // see Clerk.endsCleanly
 	byReturn                // a spare asks again; the run has only the facts of its call
 	byRestore               // the run has continued from a checkpoint
 	bySave                  // the run has ended with a checkpoint
@@ -95,7 +114,7 @@ func (r remedy) isFinal() bool {
 }
 
 // sequelRemedy returns the way in which a run stands in for an interrupted one, if there is any.
-func sequelRemedy(run *JobRun, restored bool) (r remedy, exists bool) {
+func sequelRemedy(run *Run, restored bool) (r remedy, exists bool) {
 	if restored {
 		return remedy{byRestore, run}, true
 	}
@@ -104,7 +123,7 @@ func sequelRemedy(run *JobRun, restored bool) (r remedy, exists bool) {
 
 // endsCleanly reports whether the holder has come to its own end, and has told no result. Only a named job can die,
 // so any end of another job's process will do.
-func (k *jobClerk) endsCleanly(r *JobRun) bool {
+func (k *Clerk) endsCleanly(r *Run) bool {
 	if !r.strict || r.Verdict() != schema.VerdictUnknown || k.owesStatus(r) {
 		return false
 	}
@@ -123,7 +142,7 @@ type ledger struct {
 
 // An openFailure stands for one failure, or for several that close together because the ledger was full.
 type openFailure struct {
-	last  *JobRun
+	last  *Run
 	count uint64
 	since schema.Millis // the Unix time of the first one
 
@@ -133,7 +152,7 @@ type openFailure struct {
 	spare        bool          // all are waits of spares on one host
 }
 
-func failureOf(run *JobRun) openFailure {
+func failureOf(run *Run) openFailure {
 	f := openFailure{last: run, count: 1, since: run.Ended, fence: run.Fence, spare: run.spare}
 	if run.Fence == 0 && !run.spare {
 		f.called = run.steadyCall
@@ -148,7 +167,7 @@ func failureOf(run *JobRun) openFailure {
 }
 
 // precedes reports whether a run is new enough to have done the failed work. A run without a Call has no time of its request.
-func (f openFailure) precedes(run *JobRun) bool {
+func (f openFailure) precedes(run *Run) bool {
 	return f.fence <= run.Fence && (f.called <= run.steadyCall || !run.Call.Stated())
 }
 
@@ -201,19 +220,19 @@ func shorten(open []openFailure) []openFailure {
 	return join(joinable[0], joinable[1])
 }
 
-func (k *jobClerk) hasLedger(run *JobRun) bool {
-	return k.format >= schema.FormatLedger && run.Call.Stated()
+func (k *Clerk) hasLedger(run *Run) bool {
+	return k.Format >= schema.FormatLedger && run.Call.Stated()
 }
 
 // entries returns the job's ledger, which may be empty.
-func (j *JobResult) entries() ledger {
+func (j *Result) entries() ledger {
 	if j.ledger == nil {
 		return ledger{}
 	}
 	return *j.ledger
 }
 
-func (j *JobResult) setEntries(l ledger) {
+func (j *Result) setEntries(l ledger) {
 	j.ledger = nil
 	if len(l.open)+len(l.closed) > 0 {
 		j.ledger = &ledger{append([]openFailure(nil), l.open...), append([]uint64(nil), l.closed...)}
@@ -221,14 +240,14 @@ func (j *JobResult) setEntries(l ledger) {
 }
 
 // openFailures returns a list that the caller may change.
-func (j *JobResult) openFailures() []openFailure {
+func (j *Result) openFailures() []openFailure {
 	if open := j.entries().open; len(open) > 0 {
 		return slices.Clone(open)
 	}
 	return j.countedFailures()
 }
 
-func (j *JobResult) setOpenFailures(open []openFailure) {
+func (j *Result) setOpenFailures(open []openFailure) {
 	j.setEntries(ledger{open, j.entries().closed})
 	j.Failure, j.previous, j.Failures, j.Since = nil, nil, 0, 0
 	for _, f := range open {
@@ -236,8 +255,8 @@ func (j *JobResult) setOpenFailures(open []openFailure) {
 	}
 }
 
-// addFailure opens a failure if the run is one. The caller must call trimResults.
-func (k *jobClerk) addFailure(id schema.JobID, run *JobRun) {
+// addFailure opens a failure if the run is one. The caller must call trim.
+func (k *Clerk) addFailure(id schema.JobID, run *Run) {
 	if !k.opens(run) {
 		return
 	}
@@ -248,7 +267,7 @@ func (k *jobClerk) addFailure(id schema.JobID, run *JobRun) {
 	if k.hasLedger(run) {
 		open := append(j.openFailures(), failureOf(run))
 		slices.SortStableFunc(open, func(a, b openFailure) int { return cmp.Compare(a.last.steadyEnd, b.last.steadyEnd) })
-		if len(open) > maxOpenFailures {
+		if len(open) > MaxOpenFailures {
 			open = shorten(open)
 		}
 		j.setOpenFailures(open)
@@ -259,12 +278,12 @@ func (k *jobClerk) addFailure(id schema.JobID, run *JobRun) {
 }
 
 // isLatest is false for a run whose status has come after the end of another run, which may be nil.
-func (k *jobClerk) isLatest(run, other *JobRun) bool {
+func (k *Clerk) isLatest(run, other *Run) bool {
 	return !k.hasLedger(run) || other == nil || other.steadyEnd <= run.steadyEnd
 }
 
 // closeFailures applies a remedy to one result, and reports whether it has closed a failure.
-func (k *jobClerk) closeFailures(id schema.JobID, r remedy) bool {
+func (k *Clerk) closeFailures(id schema.JobID, r remedy) bool {
 	j := k.results.get(id)
 	failure, before := j.Failure, j.Failures
 	var closed []openFailure
@@ -289,7 +308,7 @@ func (k *jobClerk) closeFailures(id schema.JobID, r remedy) bool {
 	return true
 }
 
-func (j *JobResult) closeEntries(r remedy) (closed []openFailure) {
+func (j *Result) closeEntries(r remedy) (closed []openFailure) {
 	var open []openFailure
 	all := j.openFailures()
 	for i, f := range all {
@@ -306,7 +325,7 @@ func (j *JobResult) closeEntries(r remedy) (closed []openFailure) {
 }
 
 // expectNoFirstSuccess keeps monitors from waiting for a job that reports no status.
-func (rs *results) expectNoFirstSuccess(summary schema.JobID) {
+func (rs *Book) expectNoFirstSuccess(summary schema.JobID) {
 	j := rs.get(summary)
 	if j.Expected && j.Success == nil {
 		j.Expected = false
@@ -314,7 +333,7 @@ func (rs *results) expectNoFirstSuccess(summary schema.JobID) {
 	}
 }
 
-func (rs *results) rememberClosed(summary schema.JobID, closed []openFailure) {
+func (rs *Book) rememberClosed(summary schema.JobID, closed []openFailure) {
 	j := rs.get(summary)
 	j.Last = cmp.Or(j.Last, closed[len(closed)-1].last) // a lost waiter leaves no summary
 	requests := slices.Clone(j.entries().closed)
@@ -328,7 +347,7 @@ func (rs *results) rememberClosed(summary schema.JobID, closed []openFailure) {
 }
 
 // forgetClosed lets a request fail again, because its client has repeated it.
-func (rs *results) forgetClosed(summary schema.JobID, request uint64) {
+func (rs *Book) forgetClosed(summary schema.JobID, request uint64) {
 	j := rs.get(summary)
 	l := j.entries()
 	if slices.Contains(l.closed, request) {
@@ -339,7 +358,7 @@ func (rs *results) forgetClosed(summary schema.JobID, request uint64) {
 }
 
 // inLedger reports whether a job's ledger has the failure of a request, open or closed.
-func (rs *results) inLedger(job schema.JobID, request uint64) bool {
+func (rs *Book) inLedger(job schema.JobID, request uint64) bool {
 	own, summary := rs.get(job), rs.get(job.Summary())
 	isOpen := slices.ContainsFunc(own.entries().open, func(f openFailure) bool { return f.last.request == request && f.last.Fence == 0 })
 	return request != 0 && isOpen || slices.Contains(summary.entries().closed, request)

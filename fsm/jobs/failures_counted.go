@@ -1,11 +1,11 @@
-package fsm
+package jobs
 
 import "cmp"
 
 // Below FormatLedger, and for runs without a Call, a result only counts its failures, and knows the last two. The last
 // one decides for all of them. These rules must not change, because logs are replayed.
 
-func (j *JobResult) countFailure(run *JobRun) {
+func (j *Result) countFailure(run *Run) {
 	if !run.Call.Stated() {
 		j.Failure, j.Failures, j.Since = run, j.Failures+1, cmp.Or(j.Since, run.Ended)
 		return
@@ -21,7 +21,7 @@ func (j *JobResult) countFailure(run *JobRun) {
 	j.Failure, j.previous, j.Failures = run, previous, j.Failures+1
 }
 
-func (j *JobResult) closeCounted(r remedy) {
+func (j *Result) closeCounted(r remedy) {
 	all, last := false, false
 	switch r.kind {
 	case bySuccess, byContact, byDismissal:
@@ -42,7 +42,7 @@ func (j *JobResult) closeCounted(r remedy) {
 }
 
 // countedFailures converts the failures for a ledger.
-func (j *JobResult) countedFailures() []openFailure {
+func (j *Result) countedFailures() []openFailure {
 	if j.Failure == nil {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package fsm
+package runs
 
 import (
 	"cmp"
@@ -64,16 +64,16 @@ func readOnceRuns(r *wire.Reader, format uint64) (o onceRuns) {
 	return o
 }
 
-// writeHistories encodes the histories of a snapshot, sorted by name. For memory, see [schema.SetMemory].
-func writeHistories(w *wire.ChunkWriter, list []*history, format uint64, memory int64) {
-	sorted := slices.SortedFunc(slices.Values(list), func(a, b *history) int { return cmp.Compare(a.name, b.name) })
+// Write encodes the histories of a snapshot, sorted by name. For memory, see [schema.SetMemory].
+func Write(w *wire.ChunkWriter, list []*History, format uint64, memory int64) {
+	sorted := slices.SortedFunc(slices.Values(list), func(a, b *History) int { return cmp.Compare(a.Lock, b.Lock) })
 	wire.WriteList(w, sorted, encoder{format, memory != 0}.appendHistory)
 }
 
-func (s encoder) appendHistory(b []byte, h *history) []byte {
-	b = binary.AppendUvarint(wire.AppendString(b, h.name), uint64(h.window))
+func (s encoder) appendHistory(b []byte, h *History) []byte {
+	b = binary.AppendUvarint(wire.AppendString(b, h.Lock), uint64(h.window))
 	if s.hasShares && h.window != 0 {
-		b = wire.AppendString(b, h.user)
+		b = wire.AppendString(b, h.User)
 	}
 	b = s.appendOnceRuns(b, onceRuns{h.last, h.good})
 	if s.format >= schema.FormatOnceJobs && h.window != 0 {
@@ -85,53 +85,53 @@ func (s encoder) appendHistory(b []byte, h *history) []byte {
 	if s.format >= schema.FormatQueues && h.last != nil {
 		b = wire.AppendBool(b, h.established)
 	}
-	if s.format >= formatPeriods && h.last != nil {
+	if s.format >= schema.FormatPeriods && h.last != nil {
 		b = wire.AppendUvarints(b, h.periods.present, h.periods.previous, h.periods.age)
 	}
 	if s.format >= schema.FormatResults && h.last != nil {
 		b = wire.AppendUvarints(b, h.excused)
 	}
-	b = binary.AppendUvarint(b, uint64(len(h.runs)))
-	for _, run := range h.runs {
+	b = binary.AppendUvarint(b, uint64(len(h.Runs)))
+	for _, run := range h.Runs {
 		b = s.appendRun(b, run)
 	}
 	return b
 }
 
-// read decodes the histories of a snapshot. If the reader builds no table, it passes each history to drop instead.
-func (hs *histories) read(r *wire.Reader, format uint64, memory int64, drop func(*history)) {
+// Read decodes the histories of a snapshot. If the reader builds no table, it passes each history to drop instead.
+func (hs *Book) Read(r *wire.Reader, format uint64, memory int64, drop func(*History)) {
 	if format < schema.FormatRuns {
 		return
 	}
 	last := ""
 	for range r.Count(schema.MaxHistories+share.MaxSchedules, leastHistory, "histories") {
-		h := history{name: r.String(schema.MaxName, "lock name"), window: schema.ReadMillis(r)}
+		h := History{Lock: r.String(schema.MaxName, "lock name"), window: schema.ReadMillis(r)}
 		if memory != 0 && h.window != 0 {
-			h.user = r.Text(schema.MaxOwner, "user name")
+			h.User = r.Text(schema.MaxOwner, "user name")
 		}
 		all := readOnceRuns(r, format)
 		h.last, h.good = all.last, all.good
 		if format >= schema.FormatOnceJobs && h.window != 0 {
 			h.unnamed = readOnceRuns(r, format)
-			for range r.Count(maxOnceJobs, leastOnceJob, "job names") {
+			for range r.Count(schema.MaxOnceJobs, leastOnceJob, "job names") {
 				h.jobs = append(h.jobs, onceJob{r.Text(schema.MaxName, "job name"), readOnceRuns(r, format)})
 			}
 		}
 		h.established = format >= schema.FormatQueues && h.last != nil && r.Bool()
-		if format >= formatPeriods && h.last != nil {
+		if format >= schema.FormatPeriods && h.last != nil {
 			h.periods = periods{present: schema.ReadMillis(r), previous: schema.ReadMillis(r), age: schema.ReadMillis(r)}
 		}
 		if format >= schema.FormatResults && h.last != nil {
 			h.excused = schema.Millis(r.UpTo(uint64(schema.UntilNextRun), "time"))
 		}
 		for range r.Count(schema.MaxRuns, leastRun, "runs") {
-			h.runs = append(h.runs, schema.ReadRun(r, format))
+			h.Runs = append(h.Runs, schema.ReadRun(r, format))
 		}
-		if h.name <= last {
-			r.Object("the history of %s is out of order", wire.Brief(h.name))
+		if h.Lock <= last {
+			r.Object("the history of %s is out of order", wire.Brief(h.Lock))
 			continue
 		}
-		last = h.name
+		last = h.Lock
 		if r.Keeps() {
 			hs.put(h)
 		} else {

@@ -1,4 +1,4 @@
-package fsm
+package orders
 
 import (
 	"fmt"
@@ -8,19 +8,19 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// editOrder replaces an open order with a copy, and returns the copy. Orders are immutable once
+// edit replaces an open order with a copy, and returns the copy. Orders are immutable once
 // they are published, so the caller may change the copy only until an event or a snapshot refers to
 // it.
-func (k *orderClerk) editOrder(o *schema.Order) *schema.Order {
+func (k *Clerk) edit(o *schema.Order) *schema.Order {
 	updated := *o
 	updated.Parts = slices.Clone(o.Parts)
-	k.orders.open[slices.Index(k.orders.open, o)] = &updated
+	k.orders.Open[slices.Index(k.orders.Open, o)] = &updated
 	return &updated
 }
 
-// orderReport applies a node's report. A report changes nothing if it is repeated, if it
+// Report applies a node's report. A report changes nothing if it is repeated, if it
 // arrives after a later one, or if its order is closed.
-func (k *orderClerk) orderReport(c schema.OrderReport) (changed bool) {
+func (k *Clerk) Report(c schema.OrderReport) (changed bool) {
 	o := k.orders.find(c.Order)
 	if o == nil {
 		return false
@@ -29,7 +29,7 @@ func (k *orderClerk) orderReport(c schema.OrderReport) (changed bool) {
 	if i < 0 || isFinal(o.Parts[i].State) || c.State <= o.Parts[i].State {
 		return false
 	}
-	o = k.editOrder(o)
+	o = k.edit(o)
 	p := *o.Parts[i]
 	p.State, p.Cause = c.State, c.Cause
 	if c.Text != "" {
@@ -44,27 +44,27 @@ func (k *orderClerk) orderReport(c schema.OrderReport) (changed bool) {
 }
 
 // advance updates the state of an order after the state of its part p has changed.
-func (k *orderClerk) advance(o *schema.Order, p *schema.OrderPart) {
+func (k *Clerk) advance(o *schema.Order, p *schema.OrderPart) {
 	switch {
 	case o.IsOver():
 		k.closeIfDone(o)
 	case p.State == schema.PartFailed:
-		k.endOrder(o, schema.OrderFailed, p.Name, p.Text)
+		k.end(o, schema.OrderFailed, p.Name, p.Text)
 	case p.State == schema.PartThawed:
 		reason, text := reasonOf(p.Cause)
-		k.endOrder(o, reason, p.Name, text)
+		k.end(o, reason, p.Name, text)
 	case p.State == schema.PartFrozen && o.State == schema.OrderPreparing:
-		k.endOrder(o, schema.OrderFailed, p.Name, "it has not waited for the others")
+		k.end(o, schema.OrderFailed, p.Name, "it has not waited for the others")
 	case p.State == schema.PartReady && allPartsAre(o, schema.PartReady, schema.PartReady):
 		o.State, o.Went = schema.OrderFreezing, k.now
-		k.orderEvent(schema.EventOrderFreezing, o)
+		k.emit(schema.EventOrderFreezing, o)
 	case p.State == schema.PartFrozen:
 		if !slices.ContainsFunc(o.Parts, func(q *schema.OrderPart) bool { return q != p && q.State == schema.PartFrozen }) {
 			o.First = k.now
 		}
 		if allPartsAre(o, schema.PartFrozen, schema.PartFrozen) {
 			o.State, o.Frozen = schema.OrderFrozen, k.now
-			k.orderEvent(schema.EventOrderFrozen, o)
+			k.emit(schema.EventOrderFrozen, o)
 		}
 	}
 }
@@ -87,99 +87,99 @@ func reasonOf(c schema.ThawCause) (schema.OrderReason, string) {
 	return schema.OrderFailed, "it was thawed before the order had ended"
 }
 
-// orderEnd ends an order for a user. It also reports whether the order was still open.
-func (k *orderClerk) orderEnd(c schema.OrderEnd) (_ schema.Result, wasOpen bool) {
+// End ends an order for a user. It also reports whether the order was still open.
+func (k *Clerk) End(c schema.OrderEnd) (_ schema.Result, wasOpen bool) {
 	o := k.orders.find(c.Order)
 	switch {
 	case o != nil:
-		k.endOrder(k.editOrder(o), c.Reason, c.By, "")
-	case c.Order > k.orders.last:
+		k.end(k.edit(o), c.Reason, c.By, "")
+	case c.Order > k.orders.Last:
 		return schema.Refusal(fmt.Sprintf("there is no order %d", c.Order)), false
 	}
 	return schema.Result{Order: c.Order}, o != nil
 }
 
-// endOrder ends an order, so that its nodes thaw. If the order has already ended, it keeps its
-// first reason. o must be a copy made by editOrder.
-func (k *orderClerk) endOrder(o *schema.Order, reason schema.OrderReason, who, text string) {
+// end ends an order, so that its nodes thaw. If the order has already ended, it keeps its
+// first reason. o must be a copy made by edit.
+func (k *Clerk) end(o *schema.Order, reason schema.OrderReason, who, text string) {
 	if !o.IsOver() {
 		o.State, o.Ended, o.Reason, o.Who, o.Text = schema.OrderThawing, k.now, reason, who, text
-		k.orders.ended[reason]++
-		k.orderEvent(schema.EventOrderEnded, o)
+		k.orders.Ended[reason]++
+		k.emit(schema.EventOrderEnded, o)
 	}
 	k.closeIfDone(o)
 }
 
 // closeIfDone closes an ended order if every node has thawed or failed, so that nothing is
 // frozen any more.
-func (k *orderClerk) closeIfDone(o *schema.Order) {
+func (k *Clerk) closeIfDone(o *schema.Order) {
 	if !allPartsAre(o, schema.PartFailed, schema.PartThawed) {
 		return
 	}
 	// Change a copy, since earlier events point to o.
 	done := *o
 	done.State, done.Closed = schema.OrderClosed, k.now
-	i := slices.Index(k.orders.open, o)
-	k.orders.open = slices.Delete(k.orders.open, i, i+1)
+	i := slices.Index(k.orders.Open, o)
+	k.orders.Open = slices.Delete(k.orders.Open, i, i+1)
 	k.orders.remember(&done)
-	k.orderEvent(schema.EventOrderClosed, &done)
+	k.emit(schema.EventOrderClosed, &done)
 	if done.ReleaseLock {
 		k.table.EndHold(done.Fence, done.By)
 	}
 }
 
 // remember keeps a closed order, and drops the oldest ones if there are too many.
-func (l *orders) remember(o *schema.Order) {
-	l.closed = append(l.closed, o)
+func (l *Book) remember(o *schema.Order) {
+	l.Closed = append(l.Closed, o)
 	n := 0
-	for _, o := range l.closed {
+	for _, o := range l.Closed {
 		n += len(o.Parts)
 	}
-	for len(l.closed) > schema.MaxClosed || n > schema.MaxClosedParts && len(l.closed) > 1 {
-		n -= len(l.closed[0].Parts)
-		l.closed[0] = nil
-		l.closed = l.closed[1:]
+	for len(l.Closed) > schema.MaxClosed || n > schema.MaxClosedParts && len(l.Closed) > 1 {
+		n -= len(l.Closed[0].Parts)
+		l.Closed[0] = nil
+		l.Closed = l.Closed[1:]
 	}
 }
 
-// eachOrder calls f(o) for each open order o where concerns(o) is true, lowest id first.
+// each calls f(o) for each open order o where concerns(o) is true, lowest id first.
 // f may end other orders.
-func (k *orderClerk) eachOrder(concerns func(*schema.Order) bool, f func(*schema.Order)) {
-	if !slices.ContainsFunc(k.orders.open, concerns) {
+func (k *Clerk) each(concerns func(*schema.Order) bool, f func(*schema.Order)) {
+	if !slices.ContainsFunc(k.orders.Open, concerns) {
 		return // nearly always
 	}
-	for _, o := range slices.Clone(k.orders.open) {
+	for _, o := range slices.Clone(k.orders.Open) {
 		if now := k.orders.find(o.ID); now != nil && concerns(now) {
 			f(now)
 		}
 	}
 }
 
-// expireOrders ends the orders whose deadline has come, sorted by id.
-func (k *orderClerk) expireOrders() {
+// Expire ends the orders whose deadline has come, sorted by id.
+func (k *Clerk) Expire() {
 	due := func(o *schema.Order) bool {
 		at, ok := o.Deadline()
 		return ok && at <= k.now
 	}
-	k.eachOrder(due, func(o *schema.Order) {
+	k.each(due, func(o *schema.Order) {
 		reason, text := schema.OrderDeadline, ""
 		switch end, timed := schema.Expiry(o.Went, o.Timeout); {
 		case o.State == schema.OrderPreparing:
-			reason, text = schema.OrderFailed, missingParts(o, schema.PartReady, "not ready", schema.OrderPrepare)
+			reason, text = schema.OrderFailed, MissingParts(o, schema.PartReady, "not ready", schema.OrderPrepare)
 		case o.State == schema.OrderFreezing && (!timed || end > k.now):
 			what := "not frozen"
 			if o.Within != 0 {
 				what = "not done"
 			}
-			reason, text = schema.OrderFailed, missingParts(o, schema.PartFrozen, what, o.FreezeTime())
+			reason, text = schema.OrderFailed, MissingParts(o, schema.PartFrozen, what, o.FreezeTime())
 		}
-		k.endOrder(k.editOrder(o), reason, "", text)
+		k.end(k.edit(o), reason, "", text)
 	})
 }
 
-// missingParts lists the nodes that have not reached state in time, for example "not ready within 60 s:
+// MissingParts lists the nodes that have not reached state in time, for example "not ready within 60 s:
 // n1, n2, n3, 4 more".
-func missingParts(o *schema.Order, state schema.PartState, what string, within schema.Millis) string {
+func MissingParts(o *schema.Order, state schema.PartState, what string, within schema.Millis) string {
 	var list []string
 	n := 0
 	for _, p := range o.Parts {
@@ -199,15 +199,15 @@ func missingParts(o *schema.Order, state schema.PartState, what string, within s
 	return fmt.Sprintf("%s within %s: %s", what, span, strings.Join(list, ", "))
 }
 
-// holdEnded ends the orders that belong to a hold that has ended.
-func (k *orderClerk) holdEnded(f schema.Fence) {
+// HoldEnded ends the orders that belong to a hold that has ended.
+func (k *Clerk) HoldEnded(f schema.Fence) {
 	under := func(o *schema.Order) bool { return o.Fence == f && !o.IsOver() }
-	k.eachOrder(under, func(o *schema.Order) { k.endOrder(k.editOrder(o), schema.OrderLock, "", "") })
+	k.each(under, func(o *schema.Order) { k.end(k.edit(o), schema.OrderLock, "", "") })
 }
 
-// nodeLost ends the orders that need a node which is disconnected, or has gone. A disconnected node
+// NodeLost ends the orders that need a node which is disconnected, or has gone. A disconnected node
 // may still be frozen, so its part stays open until the node reports the thaw or is gone.
-func (k *orderClerk) nodeLost(n schema.Node, reason schema.OrderReason) {
+func (k *Clerk) NodeLost(n schema.Node, reason schema.OrderReason) {
 	gone := reason == schema.OrderNodeGone
 	needs := func(o *schema.Order) bool {
 		p := o.Part(n.Incarnation)
@@ -215,11 +215,11 @@ func (k *orderClerk) nodeLost(n schema.Node, reason schema.OrderReason) {
 		involved := p != nil || o.Requester == n.Incarnation
 		return abandonsPart || involved && !o.IsOver()
 	}
-	k.eachOrder(needs, func(o *schema.Order) {
-		o = k.editOrder(o)
+	k.each(needs, func(o *schema.Order) {
+		o = k.edit(o)
 		i := o.PartIndex(n.Incarnation)
 		if i < 0 {
-			k.endOrder(o, schema.OrderRequester, n.Name, "")
+			k.end(o, schema.OrderRequester, n.Name, "")
 			return
 		}
 		if gone && !isFinal(o.Parts[i].State) {
@@ -227,15 +227,15 @@ func (k *orderClerk) nodeLost(n schema.Node, reason schema.OrderReason) {
 			p.State, p.Cause = schema.PartThawed, schema.ThawGone
 			o.Parts[i] = &p
 		}
-		k.endOrder(o, reason, n.Name, "")
+		k.end(o, reason, n.Name, "")
 	})
 }
 
-// nameLost ends the orders that need a node with this name. The node was removed, or a new
+// NameLost ends the orders that need a node with this name. The node was removed, or a new
 // incarnation has joined with its name.
-func (k *orderClerk) nameLost(name string, reason schema.OrderReason) {
+func (k *Clerk) NameLost(name string, reason schema.OrderReason) {
 	needs := func(o *schema.Order) bool {
 		return !o.IsOver() && slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.Name == name })
 	}
-	k.eachOrder(needs, func(o *schema.Order) { k.endOrder(k.editOrder(o), reason, name, "") })
+	k.each(needs, func(o *schema.Order) { k.end(k.edit(o), reason, name, "") })
 }

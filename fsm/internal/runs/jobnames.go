@@ -1,4 +1,4 @@
-package fsm
+package runs
 
 import (
 	"fmt"
@@ -7,9 +7,6 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
-
-// maxOnceJobs limits the job names of one schedule.
-const maxOnceJobs = 1024
 
 // onceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
 type onceRuns struct{ last, good *schema.Run }
@@ -39,25 +36,25 @@ type onceJob struct {
 
 // onceName returns the name that tells a request's job from the others under its lock, or "". An implied name
 // does not: a crontab may get its job name on one host after the other, and the job must still run once.
-func (k *runClerk) onceName(c schema.Call, implied bool) string {
-	if k.format < schema.FormatOnceJobs || implied {
+func (k *Clerk) onceName(c schema.Call, implied bool) string {
+	if k.Format < schema.FormatOnceJobs || implied {
 		return ""
 	}
 	return c.Name
 }
 
-func (k *runClerk) onceNameOfRequest(a *schema.Acquire) string {
+func (k *Clerk) onceNameOfRequest(a *schema.Acquire) string {
 	return k.onceName(a.Call, a.ImpliedName)
 }
 
-func (k *runClerk) onceNameOfHold(h *schema.Hold) string {
+func (k *Clerk) onceNameOfHold(h *schema.Hold) string {
 	return k.onceName(h.Call, h.Details().ImpliedName)
 }
 
 func mayBeSameJob(a, b string) bool { return a == "" || b == "" || a == b }
 
-// weight is the number of schedules for which a history counts. Its first job name is free.
-func (h *history) weight() int64 {
+// Weight is the number of schedules for which a history counts. Its first job name is free.
+func (h *History) Weight() int64 {
 	if h.window == 0 {
 		return 0
 	}
@@ -65,12 +62,12 @@ func (h *history) weight() int64 {
 }
 
 // findJob returns a position in h.jobs, or -1.
-func (h *history) findJob(name string) int {
+func (h *History) findJob(name string) int {
 	return slices.IndexFunc(h.jobs, func(j onceJob) bool { return j.name == name })
 }
 
 // runFor returns the latest ended run that may skip a request, or nil.
-func (k *runClerk) runFor(h *history, a *schema.Acquire) *schema.Run {
+func (k *Clerk) runFor(h *History, a *schema.Acquire) *schema.Run {
 	name := k.onceNameOfRequest(a)
 	if name == "" {
 		return onceRuns{h.last, h.good}.counting(a)
@@ -86,11 +83,11 @@ func (k *runClerk) runFor(h *history, a *schema.Acquire) *schema.Run {
 }
 
 // noteOnce adds a run with Once, or its late status.
-func (k *runClerk) noteOnce(h *history, run *schema.Run) {
+func (k *Clerk) noteOnce(h *History, run *schema.Run) {
 	all := onceRuns{h.last, h.good}
 	all.note(run)
 	h.last, h.good = all.last, all.good
-	if k.format < schema.FormatOnceJobs {
+	if k.Format < schema.FormatOnceJobs {
 		return
 	}
 	if run.JobName == "" {
@@ -102,7 +99,7 @@ func (k *runClerk) noteOnce(h *history, run *schema.Run) {
 }
 
 // admitJob makes sure that a schedule can remember the runs of a request's job, or returns the reason to refuse it.
-func (k *runClerk) admitJob(lock, name string) (refusal string) {
+func (k *Clerk) admitJob(lock, name string) (refusal string) {
 	h := k.histories.get(lock)
 	if name == "" || h.findJob(name) >= 0 {
 		return ""
@@ -119,36 +116,36 @@ func (k *runClerk) admitJob(lock, name string) (refusal string) {
 }
 
 // sweepForJob sweeps all schedules if a request's job is new, and lacks room. That may forget the request's own schedule.
-func (k *runClerk) sweepForJob(a *schema.Acquire) {
+func (k *Clerk) sweepForJob(a *schema.Acquire) {
 	h, name := k.histories.get(a.Locks[0]), k.onceNameOfRequest(a)
-	if name != "" && h.findJob(name) < 0 && k.roomForJob(&h) != "" && k.now >= k.histories.nextSweep {
-		if k.memory != 0 { // without shares, snapshots do not keep this time
-			k.histories.nextSweep = k.now + sweepEvery
+	if name != "" && h.findJob(name) < 0 && k.roomForJob(&h) != "" && k.Now >= k.histories.NextSweep {
+		if k.Memory != 0 { // without shares, snapshots do not keep this time
+			k.histories.NextSweep = k.Now + sweepEvery
 		}
 		k.sweepSchedules()
 	}
 }
 
-func (k *runClerk) roomForJob(h *history) (refusal string) {
+func (k *Clerk) roomForJob(h *History) (refusal string) {
 	hs := k.histories
 	switch {
 	case len(h.jobs) == 0:
 		return ""
-	case len(h.jobs) >= maxOnceJobs:
-		return fmt.Sprintf("%d other jobs use --once under the lock %s within its window: use more locks, or a shorter window", maxOnceJobs, wire.Brief(h.name))
-	case k.memory == 0 && hs.schedules() >= schema.MaxSchedules:
+	case len(h.jobs) >= schema.MaxOnceJobs:
+		return fmt.Sprintf("%d other jobs use --once under the lock %s within its window: use more locks, or a shorter window", schema.MaxOnceJobs, wire.Brief(h.Lock))
+	case k.Memory == 0 && hs.schedules() >= schema.MaxSchedules:
 		return fmt.Sprintf("the cluster remembers %d other names of --once: use fewer names or shorter windows", schema.MaxSchedules)
-	case k.memory != 0 && !hs.users.Fits(h.user, 1, int64(k.scheduleBound())):
-		return hs.users.Refusal("names of --once", h.user, "use fewer job names or shorter windows")
+	case k.Memory != 0 && !hs.users.Fits(h.User, 1, int64(k.scheduleBound())):
+		return hs.users.Refusal("names of --once", h.User, "use fewer job names or shorter windows")
 	}
 	return ""
 }
 
 // sweepJobs forgets the jobs of a schedule whose windows have passed, and that neither hold nor want its lock.
 // It changes h, and stores it.
-func (k *runClerk) sweepJobs(h *history) {
+func (k *Clerk) sweepJobs(h *History) {
 	active := make(map[string]bool)
-	holder, waiters := k.table.OnceClaims(h.name)
+	holder, waiters := k.table.OnceClaims(h.Lock)
 	if holder != nil {
 		active[k.onceNameOfHold(holder)] = true
 	}
@@ -156,7 +153,7 @@ func (k *runClerk) sweepJobs(h *history) {
 		active[k.onceNameOfRequest(&w.Request)] = true
 	}
 	h.jobs = slices.DeleteFunc(slices.Clone(h.jobs), func(j onceJob) bool {
-		return !active[j.name] && (j.last == nil || j.last.At.Until(k.ago(0)) >= h.window)
+		return !active[j.name] && (j.last == nil || j.last.At.Until(k.Ago(0)) >= h.window)
 	})
 	if len(h.jobs) == 0 {
 		h.jobs = nil
@@ -166,7 +163,7 @@ func (k *runClerk) sweepJobs(h *history) {
 
 // rememberedName returns the JobName for the run of a hold. Only a request from before FormatOnceJobs can lack its
 // place in the schedule. If there is no room either, its run counts for all jobs, as it did then.
-func (k *runClerk) rememberedName(h *schema.Hold) string {
+func (k *Clerk) rememberedName(h *schema.Hold) string {
 	name := k.onceNameOfHold(h)
 	if k.admitJob(h.Locks[0], name) != "" {
 		return ""
@@ -174,9 +171,9 @@ func (k *runClerk) rememberedName(h *schema.Hold) string {
 	return name
 }
 
-// beginOnceJobs lets the earlier runs count for all jobs, because their names are unknown.
-func (k *runClerk) beginOnceJobs() {
-	for _, old := range k.histories.unsorted() {
+// BeginOnceJobs lets the earlier runs count for all jobs, because their names are unknown.
+func (k *Clerk) BeginOnceJobs() {
+	for _, old := range k.histories.All() {
 		h := *old
 		h.unnamed = onceRuns{h.last, h.good}
 		k.histories.put(h)
@@ -184,10 +181,10 @@ func (k *runClerk) beginOnceJobs() {
 }
 
 // runExit returns Result.RunExit for a request that is skipped because of an ended run.
-func (k *runClerk) runExit(run *schema.Run) schema.Exit {
+func (k *Clerk) runExit(run *schema.Run) schema.Exit {
 	status, _ := run.Exit.Status()
 	switch {
-	case k.format < schema.FormatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == schema.VerdictSucceeded:
+	case k.Format < schema.FormatOnceJobs, run.Job.Judge(run.Cause, run.Exit) == schema.VerdictSucceeded:
 		return schema.ExitUnknown
 	case run.Exit.Accepted(): // the holder says that the work is done, although its hold was ending
 		return schema.ExitUnknown
@@ -198,7 +195,7 @@ func (k *runClerk) runExit(run *schema.Run) schema.Exit {
 }
 
 // runsWithOnce returns the runs that a history keeps beside its list. Some may be nil.
-func (h *history) runsWithOnce() []*schema.Run {
+func (h *History) runsWithOnce() []*schema.Run {
 	list := []*schema.Run{h.last, h.good, h.unnamed.last, h.unnamed.good}
 	for _, j := range h.jobs {
 		list = append(list, j.last, j.good)
@@ -207,6 +204,6 @@ func (h *history) runsWithOnce() []*schema.Run {
 }
 
 // repeatsJob reports whether an earlier run with Once in the list may be of the same job as run i.
-func (h *history) repeatsJob(i int) bool {
-	return slices.ContainsFunc(h.runs[:i], func(r *schema.Run) bool { return r.Once && mayBeSameJob(r.JobName, h.runs[i].JobName) })
+func (h *History) repeatsJob(i int) bool {
+	return slices.ContainsFunc(h.Runs[:i], func(r *schema.Run) bool { return r.Once && mayBeSameJob(r.JobName, h.Runs[i].JobName) })
 }

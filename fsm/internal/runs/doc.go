@@ -1,0 +1,44 @@
+// Package runs is the part of the lock table that remembers the last runs of each lock, so that a job can run once
+// on one host of many. Like the whole table, it is a pure function of the log.
+//
+// A [Book] has a [History] for each lock. The history of a lock that was requested with Once is a schedule. A [Clerk]
+// applies the rules, and sees the rest of the table only through [Table]. Package fsm skips the waiters, because it has
+// the queues. The sections Time and Shares are in its comment.
+//
+// # Runs
+//
+// A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
+// (fsm.Machine.Runs), with the exit status from the [schema.Release]. A grant that was withdrawn, or
+// released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, and first
+// forgets the locks that ran least recently. Locks that were requested with Once have a separate
+// limit: see below.
+//
+// Once is a duration, called the window. With a window of 10 minutes, a request made at 12:00 is
+// Skipped if a run with Once began after 11:50. If the request waits, a run that begins at 12:05 counts too.
+// With Retry, only a run that has ended with status 0 counts. In two cases, a run within the window
+// does not make a request Skipped:
+//
+//   - Suppose A was just granted the lock, and B asks with Block. A may still undo its grant without
+//     running its command, so B is not skipped yet. B waits until A's hold has ended, or until a
+//     [schema.Renew] shows that A's command is running ([schema.SureAfter]).
+//   - Suppose A is granted the lock, the answer is lost, and the hold expires. Then A asks again,
+//     with a Turn above 1. A never started its command, so its own run does not make it Skipped.
+//
+// From format 6 on, the window may be as long as the time between two scheduled starts. It closes early
+// by a tenth, but at most by 30 s. It also closes early by the time that the run has waited for its
+// grant. Together, these two take away at most half of the window.
+//
+// From format 15 on, a run does not skip a request if both have job names that are not implied, and these differ. Each
+// further job name under a lock counts as a schedule of its own. A request that is skipped because of an ended run
+// learns if that run is no success: see Result.RunExit.
+//
+// The table's clock (see Time) falls behind at each election: the new leader continues from the
+// time of the last entry, however long ago that was. So the age of a run is also measured in Unix
+// time, which the leader writes into each entry. The larger of the two ages counts.
+//
+// The table forgets a lock's runs with Once only when their window has passed. It remembers them
+// for a bounded number of locks (see Shares), and refuses Once for any further lock. From format 6 on, up to 8,192 of these
+// schedules are established before any is forgotten: first those with the most runs, and then the oldest.
+// A schedule with a single run qualifies only while fewer than 2,048 are established. An established
+// schedule is remembered until 100 days after its last window.
+package runs

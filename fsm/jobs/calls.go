@@ -1,0 +1,152 @@
+package jobs
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"github.com/lockerd/lockerd/fsm/schema"
+)
+
+// numberOf is a short form of the id, which is 0 only for the zero id.
+func numberOf(id schema.RequestID) uint64 {
+	if id == (schema.RequestID{}) {
+		return 0
+	}
+	return max(binary.BigEndian.Uint64(id[:])*31+binary.BigEndian.Uint64(id[8:]), 1)
+}
+
+// failedRun describes a call without a run. w is its waiter, or nil if the table has none.
+func (k *Clerk) failedRun(c *schema.GiveUp, w *schema.Wait, cause schema.Cause) *Run {
+	run := &Run{
+		Owner: c.Owner, Host: c.Host, Ended: k.Unix, Waited: c.Waited, Cause: cause, Exit: c.Exit, Job: c.Job,
+		Call: c.Call, Program: c.Program, Reason: c.Reason, request: numberOf(c.ID),
+		implied: c.ImpliedName, steadyEnd: k.SteadyTime(k.Now),
+	}
+	if k.Format < schema.FormatLedger {
+		return run
+	}
+	run.spare = c.Spare && !lacksProgram(c.Exit)
+	run.steadyCall = callBegan(&c.Call, run.steadyEnd)
+	switch {
+	case w != nil:
+		run.steadyCall = k.callRun(&w.Request, w).steadyCall
+	case c.Exit == schema.ExitUnknown: // unlike in a client's report, the age of the call ends at its request
+		run.steadyCall -= min(run.steadyCall, c.Waited)
+	}
+	return run
+}
+
+// NoteFailedCall opens a failure for a call that has ended without a run. w is its waiter, or nil.
+func (k *Clerk) NoteFailedCall(c *schema.GiveUp, w *schema.Wait) {
+	run := k.failedRun(c, w, schema.CauseUndelivered)
+	for _, lock := range c.Locks {
+		k.noteCall(lock, c.User, run, c.Once)
+	}
+	k.trim()
+}
+
+// HasFailure reports whether the results know the failure of this call, open or closed.
+func (k *Clerk) HasFailure(c *schema.GiveUp) bool {
+	run := k.failedRun(c, nil, schema.CauseUndelivered)
+	job := run.jobOf(c.Locks[0], c.User)
+	if k.results.inLedger(job, run.request) {
+		return true
+	}
+	for _, known := range [...]*Run{k.results.get(job).Failure, k.results.get(job.Summary()).Last} {
+		isSameRequest := known != nil && known.request == run.request && run.request != 0
+		if isSameRequest && known.Verdict() == schema.VerdictFailed && !k.isLedgersWait(known) {
+			return true
+		}
+	}
+	return false
+}
+
+// isLedgersWait reports whether only the ledger can tell if a failed wait still counts: its request may have been repeated.
+func (k *Clerk) isLedgersWait(run *Run) bool {
+	return k.hasLedger(run) && run.Fence == 0 && run.steadyCall != 0 && run.Opens()
+}
+
+// NoteLost opens a failure for a waiter whose client may be dead. It closes if that client is heard again.
+func (k *Clerk) NoteLost(c *schema.GiveUp, w *schema.Wait, cause schema.Cause, reason string) {
+	run := k.failedRun(c, w, cause)
+	run.Reason = reason
+	if run.request == 0 || !run.Opens() || k.isBackAfterBoot(c, run) {
+		return
+	}
+	for _, lock := range c.Locks {
+		id := run.jobOf(lock, c.User)
+		if k.results.inLedger(id, run.request) {
+			continue
+		}
+		id.Request = run.request
+		k.results.remove(id)
+		k.addFailure(id, run)
+	}
+	k.trim()
+}
+
+// TakeBackLost forgets that the waiter of a request was lost.
+func (k *Clerk) TakeBackLost(owner string, id schema.RequestID) {
+	if len(k.results.linked) == 0 {
+		return
+	}
+	for j := range k.results.linked[link{kind: lostByRequest, number: numberOf(id)}] {
+		if j.Failure.Owner == owner {
+			k.closeFailures(j.JobID, remedy{kind: byContact})
+		}
+	}
+}
+
+// callRun returns the facts of a request's call that the results need. w is its waiter, or nil for a new request.
+func (k *Clerk) callRun(a *schema.Acquire, w *schema.Wait) Run {
+	call := k.CallAtGrant(a.Call, w)
+	return Run{Host: a.Process.Host, Call: a.Call, Program: a.Command, implied: a.ImpliedName, steadyCall: callBegan(&call, k.SteadyTime(k.Now))}
+}
+
+// NoteRequest is called for each Acquire that is not late. Its client lives, so its wait has not failed yet.
+func (k *Clerk) NoteRequest(a *schema.Acquire) {
+	k.TakeBackLost(a.Owner, a.ID)
+	if k.Format < schema.FormatLedger || !a.Call.Stated() {
+		return
+	}
+	run, user := k.callRun(a, nil), a.UserName()
+	for _, lock := range a.Locks {
+		k.results.forgetClosed(run.jobOf(lock, user).Summary(), numberOf(a.ID))
+	}
+}
+
+// NoteNewClaim is called when a new request is queued or granted. It may be the return of a spare.
+func (k *Clerk) NoteNewClaim(a *schema.Acquire) {
+	if k.Format < schema.FormatLedger || !a.Call.Stated() || !a.IsSpare() {
+		return
+	}
+	run := new(k.callRun(a, nil))
+	for _, lock := range a.Locks {
+		k.closeJob(run.jobOf(lock, a.UserName()), remedy{byReturn, run}, anyFailure)
+	}
+}
+
+// isBackAfterBoot reports whether a lost spare has returned before the cluster has noticed its loss. A reset closes no
+// connection, so the host can be faster. A second spare of the same boot proves nothing.
+func (k *Clerk) isBackAfterBoot(c *schema.GiveUp, lost *Run) bool {
+	if !lost.spare || c.Boot == "" {
+		return false
+	}
+	isRebooted := func(p schema.Process) bool { return p.Host == c.Host && p.Boot != c.Boot }
+	isReturn := func(user string, run Run) bool {
+		return run.jobOf("", user) == lost.jobOf("", c.User) && remedy{byReturn, &run}.closes(failureOf(lost))
+	}
+	return slices.ContainsFunc(c.Locks, func(lock string) bool {
+		for w := range k.table.Queue(lock) {
+			a := &w.Request
+			if isRebooted(a.Process) && a.IsSpare() && isReturn(a.UserName(), k.callRun(a, w)) {
+				return true
+			}
+		}
+		return slices.ContainsFunc(k.table.Holders(lock), func(h *schema.Hold) bool {
+			run := Run{Host: h.Process.Host}
+			k.addCall(&run, h)
+			return isRebooted(h.Process) && isReturn(h.UserName(), run)
+		})
+	})
+}
