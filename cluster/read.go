@@ -23,7 +23,7 @@ import (
 // leader. The leader's part of a linearizable read is here too.
 
 // Status reports whether owner holds one of the locks. If not, the result names the owner of the first
-// busy lock. See [fsm.Machine.Status]. The result Granted also has the Ending of the hold. The read is linearizable.
+// busy lock. See [fsm.View.Status]. The result Granted also has the Ending of the hold. The read is linearizable.
 func (n *Node) Status(ctx context.Context, owner string, locks []string) (schema.Result, error) {
 	return n.role.Status(ctx, owner, locks)
 }

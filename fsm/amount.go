@@ -52,7 +52,7 @@ func hasAmountsOf(h *schema.Hold, a *schema.Acquire) bool {
 }
 
 // checkNumbers verifies that a hold has as many numbers in each lock as it has slots there.
-func (m *Machine) checkNumbers(h *schema.Hold) error {
+func (m checker) checkNumbers(h *schema.Hold) error {
 	d, total := h.Details(), 0
 	fitsFormat := (!h.NeedsPools() || m.format >= schema.FormatPools) && m.format >= schema.FormatOfTags(h)
 	amountsFitLocks := d.Amounts == nil || len(d.Amounts) == len(h.Locks) && h.Mode != schema.Slots

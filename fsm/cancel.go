@@ -15,7 +15,7 @@ func (m *Machine) cancel(c schema.Cancel) (r schema.Result) {
 }
 
 // CancelledBy returns the user whose [schema.Cancel] has ended the waiter of a request, or "".
-func (m *Machine) CancelledBy(ask schema.Ask, owner string, id schema.RequestID) string {
+func (m *View) CancelledBy(ask schema.Ask, owner string, id schema.RequestID) string {
 	if v, _ := m.turns.get(claimant{owner, id}); v.cancelled == ask {
 		return v.cancelledBy
 	}

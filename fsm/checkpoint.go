@@ -26,7 +26,7 @@ func (m *Machine) noteCheckpoint(c schema.NoteCheckpoint) schema.Result {
 	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (m *Machine) checkCheckpoint(h *schema.Hold) error {
+func (m checker) checkCheckpoint(h *schema.Hold) error {
 	d := h.Details()
 	tooEarly := d.CheckpointTurn != 0 && m.format < schema.FormatCheckpoints
 	if tooEarly || d.Checkpoint != 0 && d.CheckpointTurn == 0 {

@@ -5,8 +5,8 @@ import "github.com/lockerd/lockerd/fsm/schema"
 // Claims has the holds and the waiters of a table at one moment. Like a [Snapshot], it is immutable.
 type Claims struct{ part Snapshot }
 
-// SnapshotOfClaims is like [Machine.Snapshot], but its cost does not grow with the results and the histories.
-func (m *Machine) SnapshotOfClaims() *Claims {
+// SnapshotOfClaims is like [View.Snapshot], but its cost does not grow with the results and the histories.
+func (m *View) SnapshotOfClaims() *Claims {
 	return &Claims{Snapshot{holds: m.holds.share(), waits: m.waits.share()}}
 }
 

@@ -18,24 +18,24 @@ func waiterOf(c *schema.Cycle) schema.Ticket { return c.Links[0].Ticket }
 func byWaiter(a, b *schema.Cycle) int { return cmp.Compare(waiterOf(a), waiterOf(b)) }
 
 // Deadlocks returns the known deadlocks whose holds and waiters are all still in the table.
-func (m *Machine) Deadlocks() []*schema.Cycle {
+func (m *View) Deadlocks() []*schema.Cycle {
 	ended := func(l schema.Link) bool {
 		return m.waits.byKey.get(uint64(l.Ticket)) == nil || l.Outer != 0 && m.Hold(l.Outer) == nil
 	}
-	return slices.DeleteFunc(m.sortedCycles(), func(c *schema.Cycle) bool { return slices.ContainsFunc(c.Links, ended) })
+	return slices.DeleteFunc(m.finder().sortedCycles(), func(c *schema.Cycle) bool { return slices.ContainsFunc(c.Links, ended) })
 }
 
 // Warned reports whether a waiter has been told that it is part of a deadlock.
-func (m *Machine) Warned(t schema.Ticket) bool { return m.cycles[t] != nil }
+func (m *View) Warned(t schema.Ticket) bool { return m.deadlocks.cycles[t] != nil }
 
 // DeadlocksChanged reports whether a [schema.FindDeadlocks] would change the table.
-func (m *Machine) DeadlocksChanged() bool {
+func (m *View) DeadlocksChanged() bool {
 	same := func(a, b *schema.Cycle) bool { return slices.Equal(a.Links, b.Links) }
-	return m.format >= schema.FormatQueues && !slices.EqualFunc(m.survey(), m.sortedCycles(), same)
+	return m.format >= schema.FormatQueues && !slices.EqualFunc(m.finder().survey(), m.finder().sortedCycles(), same)
 }
 
-func (m *Machine) sortedCycles() (list []*schema.Cycle) {
-	for _, c := range m.cycles {
+func (dl finder) sortedCycles() (list []*schema.Cycle) {
+	for _, c := range dl.cycles {
 		list = append(list, c)
 	}
 	slices.SortFunc(list, byWaiter)
@@ -43,40 +43,40 @@ func (m *Machine) sortedCycles() (list []*schema.Cycle) {
 }
 
 // noteCycle remembers a deadlock of which a waiter learns from its result.
-func (m *Machine) noteCycle(c schema.Cycle) {
-	if c.Links != nil && m.format >= schema.FormatQueues {
-		m.cycles[waiterOf(&c)] = new(c)
+func (dl finder) noteCycle(c schema.Cycle) {
+	if c.Links != nil && dl.table.format >= schema.FormatQueues {
+		dl.cycles[waiterOf(&c)] = new(c)
 	}
 }
 
 func (m *Machine) findDeadlocks() schema.Result {
 	found := make(map[schema.Ticket]*schema.Cycle)
-	for _, c := range m.untangleAll(m.survey()) {
+	for _, c := range m.untangleAll(m.finder().survey()) {
 		if found[waiterOf(c)] = c; !m.Warned(waiterOf(c)) {
 			e := m.waitEvent(schema.EventDeadlock, m.waits.byKey.get(uint64(waiterOf(c))).wait)
 			e.Cycle = c
 			m.events = append(m.events, e)
 		}
 	}
-	m.cycles = found
+	m.deadlocks.cycles = found
 	return schema.Result{}
 }
 
 // survey returns one cycle of each deadlock, sorted by byWaiter. Cycles that share a claim are one deadlock.
-func (m *Machine) survey() (list []*schema.Cycle) {
-	if len(m.cycles) == 0 && !m.nesting.mayHaveCycle() {
+func (dl finder) survey() (list []*schema.Cycle) {
+	if len(dl.cycles) == 0 && !dl.nesting.mayHaveCycle() {
 		return nil
 	}
-	steps, complete := m.explore(m.suspects(), maxSurvey)
+	steps, complete := dl.explore(dl.suspects(), maxSurvey)
 	for _, knot := range knots(steps) {
 		nested := slices.DeleteFunc(knot, func(s *step) bool {
 			return s.kind != stepClaim || s.claim.wait == nil || len(s.claim.wait.Request.Inside) == 0
 		})
-		told := slices.MaxFunc(nested, func(a, b *step) int { return m.byNeedToKnow(a.claim.wait, b.claim.wait) })
+		told := slices.MaxFunc(nested, func(a, b *step) int { return dl.byNeedToKnow(a.claim.wait, b.claim.wait) })
 		list = append(list, new(told.cycle()))
 	}
 	if !complete { // the search for a single request may have got further
-		list = append(list, m.Deadlocks()...)
+		list = append(list, dl.table.Deadlocks()...)
 	}
 	slices.SortStableFunc(list, byWaiter)
 	return slices.CompactFunc(list, func(a, b *schema.Cycle) bool { return byWaiter(a, b) == 0 })
@@ -84,19 +84,19 @@ func (m *Machine) survey() (list []*schema.Cycle) {
 
 // byNeedToKnow orders the nested waiters of a deadlock. Only the last one is told, because a client
 // may give up then, and one is enough to end a cycle.
-func (m *Machine) byNeedToKnow(a, b *schema.Wait) int {
+func (dl finder) byNeedToKnow(a, b *schema.Wait) int {
 	weight := func(w *schema.Wait) byte {
-		return wire.FlagIf(m.Warned(w.Ticket), 2) | wire.FlagIf(w.Request.NoDeadlock, 1)
+		return wire.FlagIf(dl.table.Warned(w.Ticket), 2) | wire.FlagIf(w.Request.NoDeadlock, 1)
 	}
 	return cmp.Or(cmp.Compare(weight(a), weight(b)), cmp.Compare(a.Ticket, b.Ticket))
 }
 
 // suspects returns the waiters inside holds whose locks have waiters, sorted by ticket. Every cycle
 // has such a waiter.
-func (m *Machine) suspects() (list []*claim) {
+func (dl finder) suspects() (list []*claim) {
 	wanted := func(s seat) bool { return s.lock.waiting() > 0 }
-	for outer, waiters := range m.inner {
-		if c := m.holds.byKey.get(uint64(outer.Fence)); c != nil && slices.ContainsFunc(c.seats(), wanted) {
+	for outer, waiters := range dl.inner {
+		if c := dl.table.holds.byKey.get(uint64(outer.Fence)); c != nil && slices.ContainsFunc(c.seats(), wanted) {
 			list = append(list, waiters...)
 		}
 	}
@@ -142,7 +142,7 @@ func knots(steps []*step) (list [][]*step) {
 }
 
 func (m *Machine) checkCycles() error {
-	for _, c := range m.sortedCycles() {
+	for _, c := range m.finder().sortedCycles() {
 		for i, l := range c.Links {
 			w := m.waits.byKey.get(uint64(l.Ticket))
 			neverIssued := l.Ticket > m.ticket || l.Outer > m.fence
@@ -165,6 +165,6 @@ func readKnownCycles(r *wire.Reader, m *Machine) {
 			r.Object("a deadlock is empty or out of order")
 			continue
 		}
-		last, m.cycles[waiterOf(c)] = waiterOf(c), c
+		last, m.deadlocks.cycles[waiterOf(c)] = waiterOf(c), c
 	}
 }

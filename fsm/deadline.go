@@ -23,7 +23,7 @@ func (t timer) movedTo(i int) { t.claim.timer = int32(i) }
 func (timer) fanOut() int { return 8 }
 
 // firstDeadline returns the hold that expires first, or nil, and its deadline.
-func (m *Machine) firstDeadline() (schema.Millis, *claim) {
+func (m *View) firstDeadline() (schema.Millis, *claim) {
 	if len(m.deadlines) == 0 {
 		return 0, nil
 	}

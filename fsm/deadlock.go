@@ -10,6 +10,25 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// deadlocks has the known deadlocks, and the indexes that the search needs.
+type deadlocks struct {
+	inner   map[schema.Outer][]*claim       // for each hold: the waiters that name it in Extras.Inside, sorted by ticket
+	cycles  map[schema.Ticket]*schema.Cycle // known deadlocks, by the waiter that has been told
+	nesting nesting
+}
+
+func newDeadlocks() deadlocks {
+	return deadlocks{inner: make(map[schema.Outer][]*claim), cycles: make(map[schema.Ticket]*schema.Cycle), nesting: newNesting()}
+}
+
+// A finder searches for deadlocks, and keeps their indexes. It only reads the rest of the table.
+type finder struct {
+	*deadlocks
+	table *View
+}
+
+func (m *View) finder() finder { return finder{&m.deadlocks, m} }
+
 // maxSearch bounds the search for a deadlock, in edges of its graph. The search assumes that the
 // claims it has not reached are able to end. So it may miss a huge deadlock, but never reports a
 // false one.
@@ -147,28 +166,28 @@ func (s *step) discount(dep *step) {
 }
 
 // deadlock returns the cycle of which a waiter learns from its result, or the zero Cycle.
-func (m *Machine) deadlock(c *claim) schema.Cycle {
+func (dl finder) deadlock(c *claim) schema.Cycle {
 	if len(c.wait.Request.Inside) == 0 {
 		return schema.Cycle{}
 	}
-	return m.cycleOf(c)
+	return dl.cycleOf(c)
 }
 
 // closedCycle is deadlock for a new waiter. Even without an outer hold, it can close a cycle by
 // overtaking others. With NoDeadlock, it must then fail, instead of a request that came earlier.
-func (m *Machine) closedCycle(c *claim) schema.Cycle {
+func (dl finder) closedCycle(c *claim) schema.Cycle {
 	overtakes := func(s seat) bool { return s.followers() > 0 }
-	if c.wait.Request.NoDeadlock && m.format >= schema.FormatQueues && len(m.inner) > 0 && slices.ContainsFunc(c.seats(), overtakes) {
-		return m.cycleOf(c)
+	if c.wait.Request.NoDeadlock && dl.table.format >= schema.FormatQueues && len(dl.inner) > 0 && slices.ContainsFunc(c.seats(), overtakes) {
+		return dl.cycleOf(c)
 	}
-	return m.deadlock(c)
+	return dl.deadlock(c)
 }
 
-func (m *Machine) cycleOf(c *claim) schema.Cycle {
-	if !m.mayDeadlock(c) {
+func (dl finder) cycleOf(c *claim) schema.Cycle {
+	if !dl.mayDeadlock(c) {
 		return schema.Cycle{}
 	}
-	steps, _ := m.explore([]*claim{c}, maxSearch)
+	steps, _ := dl.explore([]*claim{c}, maxSearch)
 	return steps[0].cycle()
 }
 
@@ -208,7 +227,7 @@ func (s *step) cycle() schema.Cycle {
 // explore builds the graph of the claims that block some waiters, the nearest first, and finds the stuck
 // steps. The first steps are those of the waiters. The graph is complete unless it needs more edges
 // than the parameter left allows.
-func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete bool) {
+func (dl finder) explore(waiters []*claim, left int) (steps []*step, complete bool) {
 	known := make(map[stepKey]*step)
 	for i, c := range waiters {
 		steps = append(steps, &step{stepKey: stepKey{claim: c}})
@@ -216,7 +235,7 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 	}
 	for i := 0; i < len(steps) && left > 0; i++ {
 		s := steps[i]
-		s.need = m.dependencies(s.stepKey, func(key stepKey) bool {
+		s.need = dl.dependencies(s.stepKey, func(key stepKey) bool {
 			dep := known[key]
 			if dep == nil {
 				dep = &step{stepKey: key}
@@ -229,7 +248,7 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 			return left > 0
 		})
 		s.findLimits()
-		if m.format >= formatStopCycles {
+		if dl.table.format >= formatStopCycles {
 			s.countStops()
 		}
 		s.expanded = true
@@ -242,11 +261,11 @@ func (m *Machine) explore(waiters []*claim, left int) (steps []*step, complete b
 // dependencies calls add for each step that s depends on. It returns how many of them must be stuck
 // for s to be stuck. If add returns false, the two lists that can be long are cut short: the holders
 // of a lock, and the waiters and guests that run inside a hold.
-func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
+func (dl finder) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 	switch {
 	case s.kind == stepClaim && s.claim.hold != nil:
 		h := s.claim.hold
-		for _, inner := range slices.Concat(m.inner[schema.Outer{Fence: h.Fence, ID: h.ID}], m.guests[h.Fence]) {
+		for _, inner := range slices.Concat(dl.inner[schema.Outer{Fence: h.Fence, ID: h.ID}], dl.table.guests[h.Fence]) {
 			more := add(stepKey{claim: inner})
 			if !more {
 				break
@@ -262,19 +281,19 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 		s.lock.cappingClaims(s.user, add)
 		return int(s.demand.count - s.demand.take + 1)
 	case s.kind == stepHolders:
-		m.blockingClaims(s.lock, s.demand, s.seat, add)
+		dl.blockingClaims(s.lock, s.demand, s.seat, add)
 		return int(s.demand.count - s.demand.take + 1)
 	case s.kind == stepSeat:
-		m.addCapStep(s.seat, add)
-		place := m.bestPlace(s.seat)
-		m.addPlaceSteps(s.seat, place, add)
+		dl.addCapStep(s.seat, add)
+		place := dl.bestPlace(s.seat)
+		dl.addPlaceSteps(s.seat, place, add)
 		if place != s.seat {
 			add(stepKey{kind: stepDeferred, seat: s.seat})
 		}
 	case s.kind == stepPlace:
-		m.addPlaceSteps(s.seat, s.seat, add)
+		dl.addPlaceSteps(s.seat, s.seat, add)
 	case s.kind == stepDeferred:
-		return m.addDeferredSteps(s.seat, add)
+		return dl.addDeferredSteps(s.seat, add)
 	case s.kind == stepRest:
 		return addRestSteps(s.seat, add)
 	default: // stepQueue
@@ -285,9 +304,9 @@ func (m *Machine) dependencies(s stepKey, add func(stepKey) bool) (need int) {
 }
 
 // addPlaceSteps adds the steps that keep a waiter from the lock of its seat s, if it stands at a place of that queue.
-func (m *Machine) addPlaceSteps(s, place *seat, add func(stepKey) bool) {
-	holders := stepKey{kind: stepHolders, lock: s.lock, demand: m.demand(&s.claim.wait.Request, s.lock.name)}
-	if m.mayBePassing(s) {
+func (dl finder) addPlaceSteps(s, place *seat, add func(stepKey) bool) {
+	holders := stepKey{kind: stepHolders, lock: s.lock, demand: dl.table.demand(&s.claim.wait.Request, s.lock.name)}
+	if dl.table.mayBePassing(s) {
 		holders.seat = place
 		add(holders)
 		return
@@ -308,7 +327,7 @@ func addQueueStep(s *seat, add func(stepKey) bool) {
 
 // blockingClaims adds the dependencies of a stepHolders. Guests count through their reservation. If passer
 // is not nil, the waiters ahead of it count too, but a standby counts through its holder.
-func (m *Machine) blockingClaims(l *lock, d demand, passer *seat, add func(stepKey) bool) {
+func (dl finder) blockingClaims(l *lock, d demand, passer *seat, add func(stepKey) bool) {
 	more := true
 	for s := l.holders.head; s != nil && more; s = s.next {
 		if d.mode == schema.Shared && s.share().Mode == schema.Shared {
@@ -320,7 +339,7 @@ func (m *Machine) blockingClaims(l *lock, d demand, passer *seat, add func(stepK
 	}
 	standbys := 0 // they add no edge, so they need a bound of their own
 	for s := l.queue.first(); passer != nil && s != passer && more && standbys <= maxPassed; s = l.queue.after(s) {
-		if m.isStandby(s) {
+		if dl.table.isStandby(s) {
 			standbys++
 		} else {
 			more = add(stepKey{claim: s.claim})
@@ -329,9 +348,9 @@ func (m *Machine) blockingClaims(l *lock, d demand, passer *seat, add func(stepK
 }
 
 // addCapStep makes a waiter for a capped pool depend on the holds of its own user.
-func (m *Machine) addCapStep(s *seat, add func(stepKey) bool) {
+func (dl finder) addCapStep(s *seat, add func(stepKey) bool) {
 	a, name := &s.claim.wait.Request, s.lock.name
-	limit, take := m.caps.PerUser(name), a.ShareOf(name).Take
+	limit, take := dl.table.caps.PerUser(name), a.ShareOf(name).Take
 	if limit != 0 && take != 0 && take <= limit {
 		add(stepKey{kind: stepHolders, lock: s.lock, capped: true, user: a.UserName(), demand: demand{mode: schema.Slots, stored: true, take: take, count: limit}})
 	}
@@ -401,21 +420,21 @@ func describeCycle(root *step) schema.Cycle {
 }
 
 // addInner enters a waiter in Machine.inner, under each hold that its request names in Inside.
-func (m *Machine) addInner(c *claim) {
+func (dl finder) addInner(c *claim) {
 	for _, o := range c.wait.Request.Inside {
-		if i, found := slices.BinarySearchFunc(m.inner[o], c, byAge); !found {
-			m.inner[o] = slices.Insert(m.inner[o], i, c)
+		if i, found := slices.BinarySearchFunc(dl.inner[o], c, byAge); !found {
+			dl.inner[o] = slices.Insert(dl.inner[o], i, c)
 		}
 	}
 }
 
-func (m *Machine) removeInner(c *claim) {
+func (dl finder) removeInner(c *claim) {
 	for _, o := range c.wait.Request.Inside {
-		if i, found := slices.BinarySearchFunc(m.inner[o], c, byAge); found {
-			m.inner[o] = slices.Delete(m.inner[o], i, i+1)
+		if i, found := slices.BinarySearchFunc(dl.inner[o], c, byAge); found {
+			dl.inner[o] = slices.Delete(dl.inner[o], i, i+1)
 		}
-		if len(m.inner[o]) == 0 {
-			delete(m.inner, o)
+		if len(dl.inner[o]) == 0 {
+			delete(dl.inner, o)
 		}
 	}
 }

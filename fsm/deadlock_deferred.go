@@ -11,8 +11,8 @@ import (
 // rest, which means that none of their holds can end, and no waiter in their queues can be granted. Then no portion gets room.
 
 // bestPlace returns the first seat of the queue that a waiter may pass when it joins the line, or else its own seat.
-func (m *Machine) bestPlace(s *seat) *seat {
-	if m.format < formatNestedPools || !s.claim.wait.Deferred || s.isAside() {
+func (dl finder) bestPlace(s *seat) *seat {
+	if dl.table.format < formatNestedPools || !s.claim.wait.Deferred || s.isAside() {
 		return s
 	}
 	q := &s.lock.queue
@@ -21,7 +21,7 @@ func (m *Machine) bestPlace(s *seat) *seat {
 		place = q.after(place)
 	}
 	for n := 0; place != nil && byRank(place.claim, s.claim) < 0; place, n = q.after(place), n+1 {
-		if n == maxPassed || !m.joinsLineFirst(&place.claim.wait.Request, &s.claim.wait.Request) {
+		if n == maxPassed || !dl.joinsLineFirst(&place.claim.wait.Request, &s.claim.wait.Request) {
 			return place
 		}
 	}
@@ -29,16 +29,16 @@ func (m *Machine) bestPlace(s *seat) *seat {
 }
 
 // joinsLineFirst reports whether each portion that could admit the later of two deferred requests would admit the earlier one first.
-func (m *Machine) joinsLineFirst(earlier, later *schema.Acquire) bool {
+func (dl finder) joinsLineFirst(earlier, later *schema.Acquire) bool {
 	if earlier.UserName() != later.UserName() || isFiller(earlier) != isFiller(later) {
 		return false
 	}
-	open := m.OpenLocks(earlier)
-	return !slices.ContainsFunc(later.Locks, func(name string) bool { return m.pools.IsFair(name) && !slices.Contains(open, name) })
+	open := dl.table.OpenLocks(earlier)
+	return !slices.ContainsFunc(later.Locks, func(name string) bool { return dl.table.pools.IsFair(name) && !slices.Contains(open, name) })
 }
 
 // addDeferredSteps adds the dependencies of a stepDeferred, and returns their number.
-func (m *Machine) addDeferredSteps(s *seat, add func(stepKey) bool) (n int) {
+func (dl finder) addDeferredSteps(s *seat, add func(stepKey) bool) (n int) {
 	add(stepKey{kind: stepPlace, seat: s})
 	for _, other := range s.claim.seats() {
 		if l := other.lock; l.portions != nil {

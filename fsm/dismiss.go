@@ -8,7 +8,7 @@ import (
 )
 
 // Mutes returns the mutes. Some may have run out. The caller must not change the list.
-func (m *Machine) Mutes() []jobs.Mute { return m.results.Mutes() }
+func (m *View) Mutes() []jobs.Mute { return m.results.Mutes() }
 
 func (m *Machine) dismissJobs(c schema.Dismiss) schema.Result {
 	if m.format < schema.FormatResults {

@@ -79,7 +79,7 @@ func (m *Machine) keepDivision(d *division) {
 	}
 }
 
-// position returns the place of a slot in a stock: see Machine.stock.
+// position returns the place of a slot in a stock: see View.stock.
 func position(stock []uint32, number uint32) uint32 {
 	if len(stock) == 0 {
 		return number
@@ -160,8 +160,8 @@ func (d *division) fits(take, size int, stock []uint32, avoided schema.SlotList,
 }
 
 // checkDivisions builds the indexes of parts anew, and compares them.
-func (m *Machine) checkDivisions() error {
-	fresh := &Machine{format: formatParts, holds: m.holds, divisions: map[divisionKey]*division{}, parts: map[partQueue]*partLine{}}
+func (m checker) checkDivisions() error {
+	fresh := &Machine{View: View{format: formatParts, holds: m.holds, divisions: map[divisionKey]*division{}, parts: map[partQueue]*partLine{}}}
 	var all []divisionKey
 	note := func(parent schema.Fence, locks []string) {
 		for _, name := range locks {

@@ -56,7 +56,7 @@ func (m *Machine) completeDrains(records schema.Hosts) {
 }
 
 // InheritedDrains returns the names of the drains whose own computer is not connected, while another one is, under that name.
-func (m *Machine) InheritedDrains() (names []string) {
+func (m *View) InheritedDrains() (names []string) {
 	own, other := make([]bool, len(m.pauses)), make([]bool, len(m.pauses))
 	for i, h := range drainsOf(m.pauses, m.records) {
 		if was := m.pauses[i].Computer; was.System != "" && h.State == schema.HostConnected {

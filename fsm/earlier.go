@@ -4,7 +4,7 @@ import "github.com/lockerd/lockerd/fsm/schema"
 
 // HandoverTime returns the Unix time at which FormatResults began, for as long as the table may lack open failures
 // of the runs that had ended by then. Otherwise it returns 0.
-func (m *Machine) HandoverTime() schema.Millis { return m.results.HandoverTime() }
+func (m *View) HandoverTime() schema.Millis { return m.results.HandoverTime() }
 
 // beginResults hands the last run of each lock to the results. A backup has no history, so this is all that it keeps.
 func (m *Machine) beginResults() {

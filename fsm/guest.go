@@ -52,12 +52,12 @@ func (m *Machine) admitGuest(ask schema.Ask, a schema.Acquire, returned bool) sc
 
 // heldBackByDrain reports whether a drain applies to a request. A drain lets running jobs finish, so it
 // spares inner guests.
-func (m *Machine) heldBackByDrain(a *schema.Acquire) bool {
+func (m *View) heldBackByDrain(a *schema.Acquire) bool {
 	return m.drained(a.Process) && !a.Wants().Pass.Inner()
 }
 
 // resolveTicket makes a request with the ticket of a part name that part as its parent.
-func (m *Machine) resolveTicket(a *schema.Acquire) {
+func (m *View) resolveTicket(a *schema.Acquire) {
 	if c := m.ticketHolder(a.Wants().Pass); c != nil && c.hold.Fence != a.Parent() {
 		t := *a.Terms
 		t.Pass.Fence, a.Terms = c.hold.Fence, &t
@@ -65,7 +65,7 @@ func (m *Machine) resolveTicket(a *schema.Acquire) {
 }
 
 // ticketHolder returns the hold that has given out a ticket, or nil.
-func (m *Machine) ticketHolder(p schema.Pass) *claim {
+func (m *View) ticketHolder(p schema.Pass) *claim {
 	if c := m.holds.byKey.get(uint64(p.Fence)); c != nil && c.hold.Details().Pass == (schema.Pass{Seal: p.Seal}) {
 		return c
 	}
@@ -279,7 +279,7 @@ func dependsOnHolder(h *schema.Hold) bool {
 	return h.Detail.Awaited || h.Ask != schema.Ask{} || needsProcess || h.Lease != 0 || h.Attended()
 }
 
-func (m *Machine) checkGuests() error {
+func (m checker) checkGuests() error {
 	indexed, tickets := 0, make(map[schema.Pass]bool)
 	for _, c := range m.holds.claims {
 		h := c.hold

@@ -9,10 +9,10 @@ import (
 )
 
 // Hosts returns the leader's records.
-func (m *Machine) Hosts() schema.Hosts { return m.records }
+func (m *View) Hosts() schema.Hosts { return m.records }
 
 // TallyOf counts the claims of one origin. It returns the zero value if there are none.
-func (m *Machine) TallyOf(o schema.Origin) schema.Tally {
+func (m *View) TallyOf(o schema.Origin) schema.Tally {
 	list, found := m.origins[o]
 	if !found {
 		return schema.Tally{}
@@ -68,7 +68,7 @@ func (m *Machine) forget(c schema.Forget) schema.Result {
 	return schema.Result{}
 }
 
-func (m *Machine) checkRecords() error {
+func (m checker) checkRecords() error {
 	for i, h := range m.records {
 		if m.format < schema.FormatHosts || i > 0 && m.records[i-1].Compare(h.Origin) >= 0 {
 			return errors.New("I24: a host is repeated, out of order, or in a table of an earlier format")

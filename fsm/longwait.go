@@ -11,7 +11,7 @@ import (
 //
 // An [schema.Acquire.Standby] whose job is known to be well under one of its locks does not count, because that wait is intended.
 // A wait for slots counts from the moment at which the waiter last moved up. So a long queue that moves is healthy.
-func (m *Machine) LongestCountedWait(now schema.Millis) (waiter *schema.Wait, longest schema.Millis) {
+func (m *View) LongestCountedWait(now schema.Millis) (waiter *schema.Wait, longest schema.Millis) {
 	now = max(now, m.now)
 	isIntended := schema.IntendedWaits(func(s schema.Service) bool { return m.isServed(s, now) })
 	for group := range m.byTicket.each {
@@ -30,14 +30,14 @@ func (m *Machine) LongestCountedWait(now schema.Millis) (waiter *schema.Wait, lo
 	return waiter, longest
 }
 
-// OldestCountedWait returns the waiter of [Machine.LongestCountedWait].
-func (m *Machine) OldestCountedWait(now schema.Millis) *schema.Wait {
+// OldestCountedWait returns the waiter of [View.LongestCountedWait].
+func (m *View) OldestCountedWait(now schema.Millis) *schema.Wait {
 	w, _ := m.LongestCountedWait(now)
 	return w
 }
 
 // countedWait returns how long a waiter has not moved up.
-func (m *Machine) countedWait(c *claim, now schema.Millis) schema.Millis {
+func (m *View) countedWait(c *claim, now schema.Millis) schema.Millis {
 	w := c.wait
 	whole := m.clock.Between(w.Since, now)
 	if c.backlog == nil {
@@ -60,7 +60,7 @@ func (m *Machine) countedWait(c *claim, now schema.Millis) schema.Millis {
 
 // movedUp returns the time of the latest grant to a present holder that had asked before the waiter, or else Wait.Since.
 // Other users pass a seat that is set aside, so only the holds of its own user count for it.
-func (m *Machine) movedUp(s *seat) schema.Millis {
+func (m *View) movedUp(s *seat) schema.Millis {
 	w := s.claim.wait
 	for holder := s.lock.holders.tail; holder != nil && holder.claim.hold.Began.Table > w.Since; holder = holder.prev {
 		h := holder.claim.hold
@@ -74,7 +74,7 @@ func (m *Machine) movedUp(s *seat) schema.Millis {
 }
 
 // isServed reports whether a holder of the service's lock does that job, and is known to be well.
-func (m *Machine) isServed(s schema.Service, now schema.Millis) bool {
+func (m *View) isServed(s schema.Service, now schema.Millis) bool {
 	for holder := m.locks.get(s.Lock).holders.head; holder != nil; holder = holder.next {
 		if s.IsServedBy(holder.claim.hold, m.records, now) {
 			return true

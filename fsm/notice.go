@@ -93,7 +93,7 @@ func (m *Machine) noteKeptBy(c schema.KeptBy, isChild bool) schema.Result {
 	return schema.Result{Fence: h.Fence, Locks: h.Locks}
 }
 
-func (m *Machine) checkNotice(h *schema.Hold) error {
+func (m checker) checkNotice(h *schema.Hold) error {
 	mayBeEnding := h.Notice != 0 || h.IsReserved()
 	mayBeOrphaned := h.Notice != 0 && h.Autounlock
 	switch {

@@ -1,3 +1,3 @@
 package fsm
 
-func (m *Machine) checkOrders() error { return m.orderClerk().Check(m.floor != 0) }
+func (m checker) checkOrders() error { return m.orderClerk().Check(m.floor != 0) }

@@ -6,13 +6,13 @@ import (
 )
 
 // Orders returns the open orders, sorted by id, and the remembered closed orders, by closing time.
-func (m *Machine) Orders() (open, closed []*schema.Order) {
+func (m *View) Orders() (open, closed []*schema.Order) {
 	all := m.orders.Clone()
 	return all.Open, all.Closed
 }
 
 // Order returns an order, or nil if its id is unknown or forgotten.
-func (m *Machine) Order(id schema.OrderID) *schema.Order { return m.orders.Get(id) }
+func (m *View) Order(id schema.OrderID) *schema.Order { return m.orders.Get(id) }
 
 func (m *Machine) orderClerk() *orders.Clerk { return m.orders.At(m.now, tableForOrders{m}) }
 

@@ -22,8 +22,8 @@ func (c *claim) isPlaceless() bool {
 }
 
 // HoldsWithoutOrigin returns the suspended holds and the reservations, sorted by fence. Their Process
-// may name a host, but [Machine.From] leaves them out.
-func (m *Machine) HoldsWithoutOrigin() []*schema.Hold {
+// may name a host, but [View.From] leaves them out.
+func (m *View) HoldsWithoutOrigin() []*schema.Hold {
 	holds, _ := m.split(slices.Collect(maps.Values(m.placeless)))
 	return holds
 }
@@ -88,7 +88,7 @@ func (m *Machine) moveToHead(c *claim) {
 }
 
 // Origins returns the origins that have claims, sorted.
-func (m *Machine) Origins() []schema.Tally {
+func (m *View) Origins() []schema.Tally {
 	all := make([]schema.Tally, 0, len(m.origins))
 	for _, list := range m.origins {
 		all = append(all, list.Tally)
@@ -98,7 +98,7 @@ func (m *Machine) Origins() []schema.Tally {
 }
 
 // FindOrigins returns the origins that have claims and match, sorted.
-func (m *Machine) FindOrigins(match func(schema.Origin) bool) (found []schema.Origin) {
+func (m *View) FindOrigins(match func(schema.Origin) bool) (found []schema.Origin) {
 	for o := range m.origins {
 		if match(o) {
 			found = append(found, o)
@@ -110,7 +110,7 @@ func (m *Machine) FindOrigins(match func(schema.Origin) bool) (found []schema.Or
 
 // HoldsFrom returns the holds of an origin. Recently changed ones come first, so the order may differ
 // between replicas. The caller must finish iterating before the next Apply.
-func (m *Machine) HoldsFrom(o schema.Origin) iter.Seq[*schema.Hold] {
+func (m *View) HoldsFrom(o schema.Origin) iter.Seq[*schema.Hold] {
 	return func(yield func(*schema.Hold) bool) {
 		for c := m.origins[o].head; c != nil; c = c.originNext {
 			if c.hold == nil {
@@ -125,11 +125,11 @@ func (m *Machine) HoldsFrom(o schema.Origin) iter.Seq[*schema.Hold] {
 }
 
 // From returns the holds of some origins, sorted by fence, and their waiters, sorted by ticket.
-func (m *Machine) From(origins []schema.Origin) ([]*schema.Hold, []*schema.Wait) {
+func (m *View) From(origins []schema.Origin) ([]*schema.Hold, []*schema.Wait) {
 	return m.split(m.claimsFrom(origins))
 }
 
-func (m *Machine) claimsFrom(origins []schema.Origin) (all []*claim) {
+func (m *View) claimsFrom(origins []schema.Origin) (all []*claim) {
 	for _, o := range slices.Compact(slices.SortedFunc(slices.Values(origins), schema.Origin.Compare)) {
 		for c := m.origins[o].head; c != nil; c = c.originNext {
 			all = append(all, c)
@@ -139,7 +139,7 @@ func (m *Machine) claimsFrom(origins []schema.Origin) (all []*claim) {
 	return all
 }
 
-func (m *Machine) checkOrigins() error {
+func (m checker) checkOrigins() error {
 	linked, wrong := len(m.placeless), false
 	for o, list := range m.origins {
 		found := schema.Tally{Origin: o}

@@ -160,7 +160,7 @@ func (m *Machine) respiteForfeit(w *schema.Wait) {
 	}
 }
 
-func (m *Machine) checkReturns() error {
+func (m checker) checkReturns() error {
 	var last schema.Millis
 	for _, s := range m.sessions {
 		last = max(last, s.node.Returned)

@@ -56,7 +56,7 @@ func strand(h *schema.Hold, now schema.Millis) {
 	}
 }
 
-func (m *Machine) checkOutside(h *schema.Hold) error {
+func (m checker) checkOutside(h *schema.Hold) error {
 	d := h.Details()
 	canEndByItself := h.Autounlock || h.Failover != 0 && !h.Pin.Pinned
 	switch {

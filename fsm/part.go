@@ -25,7 +25,7 @@ func givesParts(h *schema.Hold) bool { return h != nil && h.Ending == nil && !ha
 
 // stock returns the slots of one lock that a request's parent can give out, and how many these are. A
 // parent without numbers has the whole pool: the numbers below size.
-func (m *Machine) stock(a *schema.Acquire, name string) (numbers []uint32, size int) {
+func (m *View) stock(a *schema.Acquire, name string) (numbers []uint32, size int) {
 	numbers = m.Hold(a.Parent()).SlotsIn(name)
 	return numbers, cmp.Or(len(numbers), int(min(m.demand(a, name).count, schema.MaxTake)))
 }
@@ -264,7 +264,7 @@ func (m *Machine) beginPartFailovers() {
 	m.markAllPartsDirty()
 }
 
-func (m *Machine) checkDivided() error {
+func (m checker) checkDivided() error {
 	for _, c := range m.holds.claims {
 		if isPart(c.hold) && !liesWithin(c.hold, m.Hold(c.hold.Under())) {
 			return fmt.Errorf("I30: the part %d has slots that its parent lacks", c.hold.Fence)

@@ -74,7 +74,7 @@ func (m *Machine) firstWithoutRoom(l *lock) *seat {
 
 // mayBePassing reports whether a waiter's seat could be granted while an earlier waiter stays in the queue.
 // That takes a waiter for several locks: any other one is granted as soon as it has room.
-func (m *Machine) mayBePassing(s *seat) bool {
+func (m *View) mayBePassing(s *seat) bool {
 	return m.format >= schema.FormatAmounts && !s.isAside() && s.share().Mode == schema.Slots && s.lock.pool.joint > 0
 }
 

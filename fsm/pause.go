@@ -10,15 +10,15 @@ import (
 )
 
 // Pauses returns the pauses that are in effect.
-func (m *Machine) Pauses() schema.Pauses { return m.pauses }
+func (m *View) Pauses() schema.Pauses { return m.pauses }
 
 // paused reports whether this lock is paused, or the table is still settling after a Recover.
-func (m *Machine) paused(name string) bool {
+func (m *View) paused(name string) bool {
 	return m.settled != 0 || len(m.pauses) > 0 && m.pauses.Covering([]string{name}, "") != nil
 }
 
 // drained reports whether the host of this process is drained.
-func (m *Machine) drained(p schema.Process) bool { return m.sites.Drains(m.pauses, p.Origin()) }
+func (m *View) drained(p schema.Process) bool { return m.sites.Drains(m.pauses, p.Origin()) }
 
 // pauseOwner returns OwnerSettling, OwnerDrained or OwnerPaused if a pause applies to a request.
 // Otherwise it returns "".
@@ -170,7 +170,7 @@ func readPauses(r *wire.Reader, m *Machine) {
 	m.stops = slotStops(m.pauses)
 }
 
-func (m *Machine) checkPauses() error {
+func (m checker) checkPauses() error {
 	prefixes, _ := m.pauses.Find(schema.ScopeLock, "")
 	recovered := m.settled != 0 || m.floor != 0
 	switch {

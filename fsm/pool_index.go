@@ -24,7 +24,7 @@ type pool struct {
 	loads [schema.Contacts]load // by Contact
 
 	// These fields serve only pools with a cap.
-	byUser  map[string]uint32 // the result of Machine.SlotsByUser; nil until it is needed
+	byUser  map[string]uint32 // the result of View.SlotsByUser; nil until it is needed
 	changed bool              // applyCaps must look at the waiters
 }
 

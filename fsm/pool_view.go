@@ -12,7 +12,7 @@ import (
 // HeldByCap returns the pool whose cap keeps a waiter from a lock, or "". That is the lock itself, or
 // else another one that the waiter needs. If the waiter would fit without the room that the cap keeps for its user's first
 // waiter, keptFor is that first waiter.
-func (m *Machine) HeldByCap(w *schema.Wait, name string) (pool string, keptFor *schema.Wait) {
+func (m *View) HeldByCap(w *schema.Wait, name string) (pool string, keptFor *schema.Wait) {
 	a := &w.Request
 	if len(m.caps) == 0 || a.Parent() != 0 {
 		return "", nil
@@ -41,7 +41,7 @@ func (m *Machine) HeldByCap(w *schema.Wait, name string) (pool string, keptFor *
 }
 
 // FirstsAtCap returns the waiters for which the cap of a pool keeps room, in queue order. Each user has at most one.
-func (m *Machine) FirstsAtCap(name string) (firsts []*schema.Wait) {
+func (m *View) FirstsAtCap(name string) (firsts []*schema.Wait) {
 	l := m.locks.get(name)
 	if l == nil || l.userLines == nil {
 		return nil
@@ -56,7 +56,7 @@ func (m *Machine) FirstsAtCap(name string) (firsts []*schema.Wait) {
 }
 
 // WaitersUnderCap returns how many waiters of a user compete for the user's cap in a pool.
-func (m *Machine) WaitersUnderCap(name, user string) int {
+func (m *View) WaitersUnderCap(name, user string) int {
 	l := m.locks.get(name)
 	if l == nil || l.userLines == nil || l.userLines.of[user] == nil {
 		return 0
@@ -66,7 +66,7 @@ func (m *Machine) WaitersUnderCap(name, user string) int {
 
 // Front yields the first waiters that stand in the way of later ones. It skips those that are passed over, at a cap or
 // short of stopped slots, however many they are. It ends at the waiter that no request can pass.
-func (m *Machine) Front(name string) iter.Seq[*schema.Wait] {
+func (m *View) Front(name string) iter.Seq[*schema.Wait] {
 	return func(yield func(*schema.Wait) bool) {
 		l := m.locks.get(name)
 		if l == nil {
@@ -82,7 +82,7 @@ func (m *Machine) Front(name string) iter.Seq[*schema.Wait] {
 }
 
 // DeferredAsFiller reports whether a fair pool defers a waiter because it is a filler, and other jobs wait.
-func (m *Machine) DeferredAsFiller(w *schema.Wait, name string) bool {
+func (m *View) DeferredAsFiller(w *schema.Wait, name string) bool {
 	l := m.locks.get(name)
 	return m.format >= formatRounds && w.Deferred && isFiller(&w.Request) && l != nil && l.portions != nil && l.portions.waiting > 0
 }

@@ -25,18 +25,18 @@ func (c *claim) endsWith(p schema.Process) bool {
 
 // ByProcess returns the autounlock holds of a process, sorted by fence, and its autounlock
 // waiters, sorted by ticket.
-func (m *Machine) ByProcess(name string, pid int32) ([]*schema.Hold, []*schema.Wait) {
+func (m *View) ByProcess(name string, pid int32) ([]*schema.Hold, []*schema.Wait) {
 	return m.onHost(name, func(p schema.Process) bool { return p.PID == pid })
 }
 
 // OnHost returns the autounlock holds and waiters of all processes of a host, sorted as in
-// [Machine.ByProcess].
-func (m *Machine) OnHost(name string) ([]*schema.Hold, []*schema.Wait) {
+// [View.ByProcess].
+func (m *View) OnHost(name string) ([]*schema.Hold, []*schema.Wait) {
 	return m.onHost(name, func(schema.Process) bool { return true })
 }
 
 // onHost visits every origin, and every claim of the host. No command needs it, so it has no index.
-func (m *Machine) onHost(name string, match func(schema.Process) bool) ([]*schema.Hold, []*schema.Wait) {
+func (m *View) onHost(name string, match func(schema.Process) bool) ([]*schema.Hold, []*schema.Wait) {
 	var all []*claim
 	for _, o := range m.FindOrigins(func(o schema.Origin) bool { return o.Host == name }) {
 		for c := m.origins[o].head; c != nil; c = c.originNext {
@@ -48,7 +48,7 @@ func (m *Machine) onHost(name string, match func(schema.Process) bool) ([]*schem
 	return m.split(all)
 }
 
-func (m *Machine) split(all []*claim) (holds []*schema.Hold, waits []*schema.Wait) {
+func (m *View) split(all []*claim) (holds []*schema.Hold, waits []*schema.Wait) {
 	slices.SortFunc(all, byAge)
 	for _, c := range all {
 		if c.hold != nil {

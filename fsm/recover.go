@@ -51,7 +51,7 @@ func (m *Machine) liftCounters(least uint64) uint64 {
 
 // MaySettle reports whether a [schema.Settle] can have an effect. The table must never have settled, and must be
 // new: younger than five minutes, or without a grant so far.
-func (m *Machine) MaySettle() bool {
+func (m *View) MaySettle() bool {
 	neverSettled := m.floor == 0 && m.fence < schema.LiftedFence
 	isNew := m.now <= schema.NewFor || m.fence == 0
 	return m.format >= schema.FormatSettle && neverSettled && isNew
@@ -72,7 +72,7 @@ func (m *Machine) settle(c schema.Settle) schema.Result {
 
 // Settled returns the time from which a recovered table grants locks again. It is 0 if the table
 // grants them now.
-func (m *Machine) Settled() schema.Millis { return m.settled }
+func (m *View) Settled() schema.Millis { return m.settled }
 
 // expireSettling lets a recovered table grant locks again, if its time has come.
 func (m *Machine) expireSettling() {

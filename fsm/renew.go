@@ -73,7 +73,7 @@ func renewalResult(h *schema.Hold) schema.Result {
 }
 
 // lend returns the hold of a claim, or nil, for use outside the table. That hold never changes again.
-func (m *Machine) lend(c *claim) *schema.Hold {
+func (m *View) lend(c *claim) *schema.Hold {
 	if c.hold != nil {
 		m.holds.lend(c.pos)
 	}

@@ -12,11 +12,11 @@ import (
 const reviewPiece = 256
 
 // Finding judges one hold of the table.
-func (m *Machine) Finding(h *schema.Hold, now schema.Millis) schema.Finding {
+func (m *View) Finding(h *schema.Hold, now schema.Millis) schema.Finding {
 	return schema.Finding{Hold: h, Standing: h.Standing(m.records, now), Wanted: m.hasWaiters(h)}
 }
 
-func (m *Machine) hasWaiters(h *schema.Hold) bool {
+func (m *View) hasWaiters(h *schema.Hold) bool {
 	return slices.ContainsFunc(h.Locks, func(name string) bool { return m.QueueLen(name) > 0 })
 }
 

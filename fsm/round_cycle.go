@@ -16,7 +16,7 @@ const maxUntangled = 64
 func (m *Machine) giveExtraTurn(l *lock, c *claim) {
 	deferred := c.wait
 	m.admit(c)
-	if m.nesting.isTangled(l) && m.cycleOf(c).Text != "" {
+	if m.deadlocks.nesting.isTangled(l) && m.finder().cycleOf(c).Text != "" {
 		m.restoreRanks(deferred)
 	}
 }
@@ -43,7 +43,7 @@ func (m *Machine) untangle(c *claim, cycle schema.Cycle) (left schema.Cycle, for
 	if former == nil {
 		return cycle, nil
 	}
-	return m.cycleOf(c), former
+	return m.finder().cycleOf(c), former
 }
 
 // untangleAll is untangle for the result of a survey. It returns the cycles that are left.
@@ -57,13 +57,13 @@ func (m *Machine) untangleAll(cycles []*schema.Cycle) []*schema.Cycle {
 		return cycles
 	}
 	m.grantWaiters()
-	return m.survey()
+	return m.finder().survey()
 }
 
 // stuckAhead returns the waiters that block c for ever, directly or not, by rank. It leaves out those inside a hold that
 // blocks c, because a later place would not help them.
 func (m *Machine) stuckAhead(c *claim) (waiters []*claim) {
-	steps, _ := m.explore([]*claim{c}, maxSearch)
+	steps, _ := m.finder().explore([]*claim{c}, maxSearch)
 	reached := []*step{steps[0]}
 	steps[0].visited = true
 	for i := 0; i < len(reached) && steps[0].isStuck(); i++ {

@@ -29,14 +29,14 @@ func (m *Machine) confirm(run *schema.Start) *schema.Start {
 
 // Runs returns the last runs of a lock that have ended, the latest one last. The caller must not
 // change the list.
-func (m *Machine) Runs(name string) []*schema.Run { return m.histories.Of(name) }
+func (m *View) Runs(name string) []*schema.Run { return m.histories.Of(name) }
 
-func (m *Machine) runClerk() *runs.Clerk {
+func (m *View) runClerk() *runs.Clerk {
 	return m.histories.At(m.entryTime(), &m.results, tableForRuns{m})
 }
 
 // tableForRuns connects the histories with the queues.
-type tableForRuns struct{ *Machine }
+type tableForRuns struct{ *View }
 
 func (m tableForRuns) IsInUse(lock string) bool { return m.locks.get(lock) != nil }
 
@@ -116,10 +116,10 @@ func (m *Machine) record(h *schema.Hold, cause schema.Cause, by string, exit sch
 	m.histories.Trim(m.format)
 }
 
-func (m *Machine) checkHistories() error { return m.runClerk().Check(m.fence) }
+func (m checker) checkHistories() error { return m.runClerk().Check(m.fence) }
 
 // checkRuns verifies that the holds and the waiters agree with the histories.
-func (m *Machine) checkRuns() error {
+func (m checker) checkRuns() error {
 	hs := &m.histories
 	for _, c := range m.holds.claims {
 		h := c.hold

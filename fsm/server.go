@@ -31,7 +31,7 @@ func (m *Machine) removeServer(c schema.RemoveServer) schema.Result {
 
 // Removed returns the servers that were removed, or will be, in the order of these decisions.
 // The caller must not change the list.
-func (m *Machine) Removed() []schema.RemoveServer { return m.removed }
+func (m *View) Removed() []schema.RemoveServer { return m.removed }
 
 // leastRemoved is how many bytes a removed server takes at least.
 const leastRemoved = 5
@@ -58,7 +58,7 @@ func readRemoved(r *wire.Reader, m *Machine) {
 	}
 }
 
-func (m *Machine) checkRemoved() error {
+func (m checker) checkRemoved() error {
 	ids := make(map[string]bool, len(m.removed))
 	for _, c := range m.removed {
 		if err := c.Validate(); err != nil {

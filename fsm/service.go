@@ -10,7 +10,7 @@ import (
 
 // CouldTakeOver reports whether a waiter could get a lock, if the holders of that lock and of its own job ended now.
 // It disregards the waiters ahead of it.
-func (m *Machine) CouldTakeOver(w *schema.Wait, lock string) bool {
+func (m *View) CouldTakeOver(w *schema.Wait, lock string) bool {
 	a := &w.Request
 	host := m.records.Find(a.Process.Origin())
 	if m.PassedOver(w) || host != nil && host.State == schema.HostSilent {
@@ -23,7 +23,7 @@ func (m *Machine) CouldTakeOver(w *schema.Wait, lock string) bool {
 }
 
 // hasRoomAfterOwnJob reports whether a lock admits a waiter now, or its job holds as much of the lock as it needs.
-func (m *Machine) hasRoomAfterOwnJob(a *schema.Acquire, name string) bool {
+func (m *View) hasRoomAfterOwnJob(a *schema.Acquire, name string) bool {
 	l, own, needed := m.locks.get(name), schema.ServiceOf(a, name), a.ShareOf(name)
 	if l.admits(m.demand(a, name)) {
 		return true

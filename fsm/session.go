@@ -32,13 +32,13 @@ func (a answer) value() schema.Result {
 	return *a.result
 }
 
-func (m *Machine) sessionIndex(n schema.Incarnation) (int, bool) {
+func (m *View) sessionIndex(n schema.Incarnation) (int, bool) {
 	return slices.BinarySearchFunc(m.sessions, n, func(s *session, n schema.Incarnation) int {
 		return cmp.Compare(s.node.Incarnation, n)
 	})
 }
 
-func (m *Machine) session(n schema.Incarnation) *session {
+func (m *View) session(n schema.Incarnation) *session {
 	if i, ok := m.sessionIndex(n); ok {
 		return m.sessions[i]
 	}

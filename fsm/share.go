@@ -19,7 +19,7 @@ func (m *Machine) setMemory(c schema.SetMemory) schema.Result {
 }
 
 // Memory returns the number of the latest [schema.SetMemory], or 0.
-func (m *Machine) Memory() int64 { return m.memory }
+func (m *View) Memory() int64 { return m.memory }
 
 // These estimates of the memory that a claim takes beside its texts and slot numbers are in bytes. They decide
 // which requests are refused, so a change needs a new format.
@@ -111,8 +111,8 @@ func (m *Machine) mayWait(a *schema.Acquire) bool {
 	return m.grantable(&next, schema.ContactForfeit) == nil
 }
 
-// Fills says how full the tables are that users share. It is empty without a [schema.SetMemory]. For now, see [Machine.Usage].
-func (m *Machine) Fills(now schema.Millis) []share.Fill {
+// Fills says how full the tables are that users share. It is empty without a [schema.SetMemory]. For now, see [View.Usage].
+func (m *View) Fills(now schema.Millis) []share.Fill {
 	if m.memory == 0 {
 		return nil
 	}
@@ -156,7 +156,7 @@ func withPrefix[T any](f share.Fill, entries []T, describe func(T) (user, lock s
 	return f
 }
 
-func (m *Machine) checkShares() error {
+func (m checker) checkShares() error {
 	var counted Machine
 	for _, c := range slices.Concat(m.holds.claims, m.waits.claims) {
 		counted.countShare(c, 1)

@@ -5,7 +5,7 @@ import "github.com/lockerd/lockerd/fsm/schema"
 func (m *Machine) findSites() schema.Sites { return schema.SitesOf(m.records, m.format) }
 
 // Sites returns what the table knows of the hosts of containers.
-func (m *Machine) Sites() schema.Sites { return m.sites }
+func (m *View) Sites() schema.Sites { return m.sites }
 
 // undrainNameless puts back the waiters that only the formats below FormatNameless count as drained.
 func (m *Machine) undrainNameless() {

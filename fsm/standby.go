@@ -11,23 +11,23 @@ const formatStandbys = 9
 
 // StandsBy reports whether the request is a standby in the pool: it needs a whole lock whose holder has at least as many
 // slots of the pool as it takes. No idle slots are kept for a standby. There are none below format 9.
-func (m *Machine) StandsBy(a *schema.Acquire, pool string) bool {
+func (m *View) StandsBy(a *schema.Acquire, pool string) bool {
 	return m.mayStandBy(a) && slices.ContainsFunc(a.Locks, func(name string) bool { return m.handsOver(m.locks.get(name), a, pool) })
 }
 
 // isStandby is StandsBy for a waiter's seat. It looks up no name, because it runs for each waiter that is passed.
-func (m *Machine) isStandby(s *seat) bool {
+func (m *View) isStandby(s *seat) bool {
 	a := &s.claim.wait.Request
 	return m.mayStandBy(a) && slices.ContainsFunc(s.claim.seats(), func(other seat) bool { return m.handsOver(other.lock, a, s.lock.name) })
 }
 
-func (m *Machine) mayStandBy(a *schema.Acquire) bool {
+func (m *View) mayStandBy(a *schema.Acquire) bool {
 	return m.format >= formatStandbys && len(a.Amounts) > 1 && a.Choice == schema.All && a.Parent() == 0
 }
 
 // handsOver reports whether the request needs l whole, and the end of its holder frees both l and as many slots of the
 // pool as the request takes. Stopped slots do not count. l may be nil.
-func (m *Machine) handsOver(l *lock, a *schema.Acquire, pool string) bool {
+func (m *View) handsOver(l *lock, a *schema.Acquire, pool string) bool {
 	if l == nil || l.holders.head == nil {
 		return false
 	}

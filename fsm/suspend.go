@@ -165,7 +165,7 @@ func stillEndingText(h *schema.Hold, left schema.Millis) string {
 		suspendedText(h), wire.Brief(h.Process.Host), (left+999)/1000)
 }
 
-func (m *Machine) checkSuspended(h *schema.Hold) error {
+func (m checker) checkSuspended(h *schema.Hold) error {
 	s, d := h.Suspended, h.Details()
 	keepsTimes := d.SavedFailover+d.SavedNotice != 0
 	timesTooLong := d.SavedFailover > schema.MaxFailover || d.SavedNotice > schema.MaxNotice

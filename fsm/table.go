@@ -12,7 +12,7 @@ func (s *Snapshot) Table(now schema.Millis) schema.Table {
 type Outline struct{ part Snapshot }
 
 // Outline returns the outline of the table as it is now. Its cost does not grow with the claims.
-func (m *Machine) Outline() *Outline {
+func (m *View) Outline() *Outline {
 	s := Snapshot{format: m.format, pauses: m.pauses, records: m.records, sites: m.sites, pools: m.pools, settled: m.settled, clock: m.clock, deadlocks: m.Deadlocks()}
 	for _, o := range m.sessions {
 		if o.node.Away {

@@ -29,7 +29,7 @@ func (m *Machine) revokeToken(c schema.RevokeToken) schema.Result {
 }
 
 // Revoked reports whether the token with this id is revoked.
-func (m *Machine) Revoked(id uint64) bool {
+func (m *View) Revoked(id uint64) bool {
 	_, found := slices.BinarySearch(m.revoked, id)
 	return found
 }
@@ -44,7 +44,7 @@ func readRevoked(r *wire.Reader, m *Machine) {
 	}
 }
 
-func (m *Machine) checkRevoked() error {
+func (m checker) checkRevoked() error {
 	switch n := len(m.revoked); {
 	case n > maxRevoked:
 		return fmt.Errorf("I19: %d tokens are revoked; at most %d are allowed", n, maxRevoked)

@@ -3,8 +3,8 @@ package fsm
 import "github.com/lockerd/lockerd/fsm/schema"
 
 // Usage lists every part of the table that refuses commands when it is full, except those of
-// [Machine.Fills]. The parameter now is the replicated time, which passes also while no entry is applied.
-func (m *Machine) Usage(now schema.Millis) []schema.Usage {
+// [View.Fills]. The parameter now is the replicated time, which passes also while no entry is applied.
+func (m *View) Usage(now schema.Millis) []schema.Usage {
 	parts := 0
 	for _, o := range m.orders.Open {
 		parts += len(o.Parts)

@@ -3,7 +3,7 @@ package fsm
 import "github.com/lockerd/lockerd/fsm/schema"
 
 // ClaimsOfOwner returns the holds and waiters of an owner, once for each of the locks that they have.
-func (m *Machine) ClaimsOfOwner(owner string, locks []string) (holds []*schema.Hold, waits []*schema.Wait) {
+func (m *View) ClaimsOfOwner(owner string, locks []string) (holds []*schema.Hold, waits []*schema.Wait) {
 	var claims []*claim
 	for _, name := range locks {
 		l := m.locks.get(name)

@@ -8,12 +8,12 @@ import (
 )
 
 // Now returns the table's time.
-func (m *Machine) Now() schema.Millis { return m.now }
+func (m *View) Now() schema.Millis { return m.now }
 
 // NextDeadline returns the earliest time at which a hold or an order ends by itself, or at which
 // the table begins to grant locks again after [Machine.Recover]. The second result is false if
 // there is no such time.
-func (m *Machine) NextDeadline() (schema.Millis, bool) {
+func (m *View) NextDeadline() (schema.Millis, bool) {
 	at, c := m.firstDeadline()
 	ok := c != nil
 	if m.settled != 0 && (!ok || m.settled < at) {
@@ -32,7 +32,7 @@ func (m *Machine) NextDeadline() (schema.Millis, bool) {
 // the owner of the first held lock. If none of the locks is held, the result is Done. A suspended hold
 // counts as held: UNLOCK does not end it, so an IPC::Locker client that checks afterwards must not see
 // the lock as free.
-func (m *Machine) Status(owner string, locks []string) schema.Result {
+func (m *View) Status(owner string, locks []string) schema.Result {
 	var busy string
 	held := false
 	for _, name := range locks {
@@ -64,7 +64,7 @@ func (m *Machine) Status(owner string, locks []string) schema.Result {
 }
 
 // Claim returns the current hold or waiter of a request. At most one result is not nil.
-func (m *Machine) Claim(a schema.Ask) (*schema.Hold, *schema.Wait) {
+func (m *View) Claim(a schema.Ask) (*schema.Hold, *schema.Wait) {
 	if c := m.asks.get(a); c != nil {
 		return m.lend(c), c.wait
 	}
@@ -77,7 +77,7 @@ func (m *Machine) Claim(a schema.Ask) (*schema.Hold, *schema.Wait) {
 // If f is not zero, LatestAsk looks for the hold with fence f. Otherwise it goes through the locks, and
 // takes the first hold or waiter with the given owner and id. It ignores suspended holds. If it
 // finds nothing, ok is false.
-func (m *Machine) LatestAsk(f schema.Fence, owner string, id schema.RequestID, locks []string) (ask schema.Ask, ok bool) {
+func (m *View) LatestAsk(f schema.Fence, owner string, id schema.RequestID, locks []string) (ask schema.Ask, ok bool) {
 	if f != 0 {
 		if c := m.holds.byKey.get(uint64(f)); c != nil && c.hold.Suspended == nil {
 			return c.ask(), true
@@ -95,7 +95,7 @@ func (m *Machine) LatestAsk(f schema.Fence, owner string, id schema.RequestID, l
 }
 
 // Hold returns the hold with a fence, or nil if it has ended.
-func (m *Machine) Hold(f schema.Fence) *schema.Hold {
+func (m *View) Hold(f schema.Fence) *schema.Hold {
 	if c := m.holds.byKey.get(uint64(f)); c != nil {
 		return m.lend(c)
 	}
@@ -103,7 +103,7 @@ func (m *Machine) Hold(f schema.Fence) *schema.Hold {
 }
 
 // Holders returns the holds of a lock, sorted by fence.
-func (m *Machine) Holders(name string) []*schema.Hold {
+func (m *View) Holders(name string) []*schema.Hold {
 	l := m.locks.get(name)
 	if l == nil || l.holders.n == 0 {
 		return nil
@@ -117,7 +117,7 @@ func (m *Machine) Holders(name string) []*schema.Hold {
 
 // Queue returns the waiters for a lock, in the order of its queue. This includes waiters that are
 // passed over. The caller must finish iterating before the next Apply.
-func (m *Machine) Queue(name string) iter.Seq[*schema.Wait] {
+func (m *View) Queue(name string) iter.Seq[*schema.Wait] {
 	return func(yield func(*schema.Wait) bool) {
 		l := m.locks.get(name)
 		if l == nil {
@@ -138,8 +138,8 @@ func (m *Machine) Queue(name string) iter.Seq[*schema.Wait] {
 	}
 }
 
-// Place returns the position of a waiter in the [Machine.Queue] of one of its locks, counted from 1.
-func (m *Machine) Place(w *schema.Wait, name string) int {
+// Place returns the position of a waiter in the [View.Queue] of one of its locks, counted from 1.
+func (m *View) Place(w *schema.Wait, name string) int {
 	l := m.locks.get(name)
 	if l == nil {
 		return 0
@@ -149,13 +149,13 @@ func (m *Machine) Place(w *schema.Wait, name string) int {
 
 // PassedOver reports whether grants skip a waiter, because its node is disconnected or its host
 // is drained.
-func (m *Machine) PassedOver(w *schema.Wait) bool {
+func (m *View) PassedOver(w *schema.Wait) bool {
 	s := m.session(w.Ask.Node)
 	return s != nil && s.node.Away || m.heldBackByDrain(&w.Request)
 }
 
 // QueueLen returns the number of waiters for a lock, including those that are passed over.
-func (m *Machine) QueueLen(name string) int {
+func (m *View) QueueLen(name string) int {
 	if l := m.locks.get(name); l != nil {
 		return l.waiting()
 	}
@@ -163,7 +163,7 @@ func (m *Machine) QueueLen(name string) int {
 }
 
 // Nodes returns the incarnations that have joined and not ended, in rising order.
-func (m *Machine) Nodes() []schema.Node {
+func (m *View) Nodes() []schema.Node {
 	nodes := make([]schema.Node, 0, len(m.sessions))
 	for _, s := range m.sessions {
 		nodes = append(nodes, s.node)
@@ -172,13 +172,13 @@ func (m *Machine) Nodes() []schema.Node {
 }
 
 // Waits reports whether clients of an incarnation wait for locks.
-func (m *Machine) Waits(n schema.Incarnation) bool {
+func (m *View) Waits(n schema.Incarnation) bool {
 	s := m.session(n)
 	return s != nil && len(s.waits) > 0
 }
 
 // OldestWait returns the waiter that has waited longest, or nil.
-func (m *Machine) OldestWait() *schema.Wait {
+func (m *View) OldestWait() *schema.Wait {
 	if len(m.waits.claims) == 0 {
 		return nil
 	}
@@ -186,7 +186,7 @@ func (m *Machine) OldestWait() *schema.Wait {
 }
 
 // Counts returns the sizes of the table.
-func (m *Machine) Counts() schema.Counts {
+func (m *View) Counts() schema.Counts {
 	return schema.Counts{
 		Locks: m.locks.n, Holds: len(m.holds.claims), Waits: len(m.waits.claims),
 		Nodes: len(m.sessions), Orders: len(m.orders.Open), Order: m.orders.Last, Ended: m.orders.Ended, Fence: m.fence, Ticket: m.ticket,

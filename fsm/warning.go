@@ -27,7 +27,7 @@ func (m *Machine) noteWarning(c schema.NoteWarning) schema.Result {
 
 func isWarned(h *schema.Hold) bool { return h.Warning() != "" || h.Intruder() != "" }
 
-func (m *Machine) checkWarning(h *schema.Hold) error {
+func (m checker) checkWarning(h *schema.Hold) error {
 	d := h.Details()
 	aheadOfFormat := d.WarningTurn != 0 && m.format < schema.FormatWarning
 	lacksTurn := d.Warning != "" && d.WarningTurn == 0
@@ -37,7 +37,7 @@ func (m *Machine) checkWarning(h *schema.Hold) error {
 	return nil
 }
 
-func (m *Machine) checkWarned() error {
+func (m checker) checkWarned() error {
 	warned := 0
 	for _, c := range m.holds.claims {
 		if !isWarned(c.hold) {
@@ -56,7 +56,7 @@ func (m *Machine) checkWarned() error {
 
 // HoldsWithWarnings returns the holds that have a [schema.Hold.Warning] or a [schema.Hold.Intruder], in no order. They have an
 // index, because each scrape of the metrics asks for them, and grants wait meanwhile.
-func (m *Machine) HoldsWithWarnings() (holds []*schema.Hold) {
+func (m *View) HoldsWithWarnings() (holds []*schema.Hold) {
 	for _, c := range m.warned {
 		holds = append(holds, m.lend(c))
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // seesAlive reports whether a node, a pidstatd or a tie would have reported the end of the holder.
-func (m *Machine) seesAlive(h *schema.Hold) bool {
+func (m *View) seesAlive(h *schema.Hold) bool {
 	if !h.Autounlock || h.Suspended != nil || h.IsReserved() || h.Stranded() || h.Unsure() != "" {
 		return false
 	}
@@ -46,7 +46,7 @@ func (m *Machine) awaitHolder(c *claim) {
 
 // Survivor returns f and its holder's host if that holder lives on after its notice, and so keeps the lock.
 // Otherwise it returns those of such a guest, or 0.
-func (m *Machine) Survivor(f schema.Fence, now schema.Millis) (_ schema.Fence, host string) {
+func (m *View) Survivor(f schema.Fence, now schema.Millis) (_ schema.Fence, host string) {
 	c := m.holds.byKey.get(uint64(f))
 	if c != nil && m.survives(c.hold, now) {
 		return f, c.hold.Process.Host
@@ -61,7 +61,7 @@ func (m *Machine) Survivor(f schema.Fence, now schema.Millis) (_ schema.Fence, h
 }
 
 // survives does not wait for the mark Outlived, which a Failover may delay.
-func (m *Machine) survives(h *schema.Hold, now schema.Millis) bool {
+func (m *View) survives(h *schema.Hold, now schema.Millis) bool {
 	e := h.Ending
 	if e == nil || h.GivingWay() {
 		return false

@@ -61,7 +61,7 @@ func (m *Machine) countPreemptible(c *claim, n int) {
 	}
 }
 
-func (m *Machine) checkYield() error {
+func (m checker) checkYield() error {
 	total, levels := 0, make(map[*lock]bag[uint32])
 	for _, c := range m.holds.claims {
 		h, d := c.hold, c.hold.Details()

@@ -106,7 +106,7 @@ type Acquire struct {
 	SignsOff bool `json:",omitempty"`
 
 	// Standby says that the request means to wait while another holder does its job. It changes no grant: see
-	// fsm.Machine.OldestCountedWait. It is dropped below format 12.
+	// fsm.View.OldestCountedWait. It is dropped below format 12.
 	Standby bool `json:",omitempty"`
 
 	// With Guests and a Seal, the hold has a ticket, but does not become a reservation. It needs format 7.

@@ -20,7 +20,7 @@ type Link struct {
 	Lock   int // the lock that the waiter cannot get, as an index into its request's Locks
 }
 
-// FindDeadlocks searches the whole table for deadlocks, and brings fsm.Machine.Deadlocks up to date. If
+// FindDeadlocks searches the whole table for deadlocks, and brings fsm.View.Deadlocks up to date. If
 // no waiter of a deadlock knows of it, one gets an [EventDeadlock]. From format 14 on, it first defers the waiters
 // of fair pools that block a deadlocked waiter, and are in line beyond their users' portions.
 type FindDeadlocks struct{}

@@ -251,7 +251,7 @@ func OriginOf(h *Hold, w *Wait) (o Origin, ok bool) {
 // ByOrigin orders tallies by their origins.
 func ByOrigin(a, b Tally) int { return a.Compare(b.Origin) }
 
-// Origins is like fsm.Machine.Origins, for the claims in t.
+// Origins is like fsm.View.Origins, for the claims in t.
 func (t Table) Origins() (all []Tally) {
 	places := make(map[Origin]int)
 	count := func(h *Hold, w *Wait) {

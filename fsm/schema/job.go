@@ -209,7 +209,7 @@ type EarlierRun struct {
 	Pooled          bool
 }
 
-// Reopen hands over failures from the history. It does nothing once fsm.Machine.HandoverTime is 0, so a new leader may
+// Reopen hands over failures from the history. It does nothing once fsm.View.HandoverTime is 0, so a new leader may
 // repeat it. It needs [FormatResults].
 type Reopen struct {
 	Failures []EarlierFailure

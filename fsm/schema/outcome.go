@@ -196,7 +196,7 @@ type Event struct {
 	Wait  *Wait  `json:"-"` // for an event of a waiter, and with Waited
 	Exit  Exit   `json:"-"` // EventReleased, and with GaveUp
 	Unix  Millis `json:"-"` // Entry.Unix; the table leaves it to its caller to set this
-	Count uint32 `json:"-"` // for a hold: the count of its first lock; see fsm.Machine.Slots
+	Count uint32 `json:"-"` // for a hold: the count of its first lock; see fsm.View.Slots
 
 	GaveUp bool `json:"-"` // EventWithdrawn: see [GiveUp]
 }

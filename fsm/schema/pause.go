@@ -90,7 +90,7 @@ type Paused struct {
 	Since Millis
 	Slot  uint32 `json:",omitempty"` // only with ScopeSlot
 
-	// Computer is the machine that had the name of a drained host: see fsm.Machine.InheritedDrains. It is zero while
+	// Computer is the machine that had the name of a drained host: see fsm.View.InheritedDrains. It is zero while
 	// that is not known, and affects no grant.
 	Computer Computer `json:",omitzero"`
 }

@@ -11,7 +11,7 @@ import (
 // Settle says that a node or a holder of a former cluster has called. If this cluster is new, it has taken
 // that cluster's place without its data, and jobs may run under locks that it does not know. The table then
 // does what fsm.Machine.Recover does for such jobs: it grants nothing for a minute, and lifts its fences above
-// those of the former cluster. That happens at most once: see fsm.Machine.MaySettle. Settle needs format 8.
+// those of the former cluster. That happens at most once: see fsm.View.MaySettle. Settle needs format 8.
 type Settle struct {
 	Fence Fence // of the holder, or 0 for a node; a fence that this table has given out shows nothing
 }
@@ -87,7 +87,7 @@ func AppendRemoved(b []byte, list []RemoveServer) []byte {
 // full, or if the cluster's format is below [FormatTokens].
 //
 // A server that does not know FormatTokens stops when it reads this command. So a node must
-// check fsm.Machine.Format before it proposes the command.
+// check fsm.View.Format before it proposes the command.
 type RevokeToken struct{ ID uint64 }
 
 func (RevokeToken) kind() byte { return kindRevokeToken }

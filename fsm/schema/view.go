@@ -6,7 +6,7 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
-// CountedWaits returns Waits without the standbys that fsm.Machine.LongestCountedWait leaves out.
+// CountedWaits returns Waits without the standbys that fsm.View.LongestCountedWait leaves out.
 func (t Table) CountedWaits() []*Wait {
 	holders := make(map[string][]*Hold) // of the locks that have standbys
 	for _, w := range t.Waits {
@@ -105,10 +105,10 @@ type Table struct {
 	Hosts   Hosts
 	Sites   Sites
 	Pools   Pools
-	Settled Millis // see fsm.Machine.Settled
+	Settled Millis // see fsm.View.Settled
 
 	Clock     Clock
-	Deadlocks []*Cycle // see fsm.Machine.Deadlocks
+	Deadlocks []*Cycle // see fsm.View.Deadlocks
 }
 
 // Age returns how long ago one of the table's times was, with elections and outages.

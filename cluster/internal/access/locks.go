@@ -37,7 +37,7 @@ type Hold struct {
 	PublicID bool `json:"public_id,omitempty"` // see schema.Acquire
 	NodeAway bool `json:"node_away,omitempty"` // only with PublicID: the leader has noted that no connected node watches its host
 
-	Survivor schema.Fence `json:"survivor,omitempty"` // see [fsm.Machine.Survivor]
+	Survivor schema.Fence `json:"survivor,omitempty"` // see [fsm.View.Survivor]
 	Host     string       `json:"host,omitempty"`     // of the Survivor
 }
 

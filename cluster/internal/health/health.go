@@ -58,7 +58,7 @@ type Facts struct {
 	Disk         Disk
 	LostFiles    error // names a file of this server that was deleted or replaced
 	Snapshot     error // why the last snapshot has failed
-	Flaw         error // see fsm.Machine.Flaw
+	Flaw         error // see fsm.View.Flaw
 	History      error // why the history loses records
 	Limits       []schema.Usage
 	Fills        []share.Fill
@@ -100,7 +100,7 @@ type Facts struct {
 // Table is what the checks need of the lock table. An agent has the zero value.
 type Table struct {
 	Now     schema.Millis
-	Oldest  *schema.Wait  // see fsm.Machine.LongestCountedWait
+	Oldest  *schema.Wait  // see fsm.View.LongestCountedWait
 	Waited  schema.Millis // the part of its wait that counts
 	Orders  []*schema.Order
 	Pauses  schema.Pauses
@@ -109,7 +109,7 @@ type Table struct {
 	Clock     schema.Clock
 	Deadlocks int
 
-	InheritedDrains []string // see fsm.Machine.InheritedDrains
+	InheritedDrains []string // see fsm.View.InheritedDrains
 }
 
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.

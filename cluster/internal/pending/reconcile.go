@@ -60,7 +60,7 @@ type ClaimState struct {
 	Warned    bool           `json:",omitempty"` // the table has told the waiter of a deadlock
 	Slots     []uint32       `json:",omitempty"`
 	Takes     []uint32       `json:",omitempty"`
-	Sent      uint64         `json:",omitempty"` // see fsm.Machine.AttachSent
+	Sent      uint64         `json:",omitempty"` // see fsm.View.AttachSent
 
 	CancelledBy string `json:",omitempty"` // the user who has dropped the waiter
 }

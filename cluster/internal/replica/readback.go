@@ -47,7 +47,7 @@ func (r *Replica) Unreadable() error {
 	return r.unreadable
 }
 
-// Flaw returns [fsm.Machine.Flaw].
+// Flaw returns [fsm.View.Flaw].
 func (r *Replica) Flaw() error {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

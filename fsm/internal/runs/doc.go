@@ -8,7 +8,7 @@
 // # Runs
 //
 // A hold whose request has Record or Once is a run. The table remembers the last 10 runs of a lock
-// (fsm.Machine.Runs), with the exit status from the [schema.Release]. A grant that was withdrawn, or
+// (fsm.View.Runs), with the exit status from the [schema.Release]. A grant that was withdrawn, or
 // released with ExitNotRun, leaves no run. The table keeps runs for at most 2,048 locks, and first
 // forgets the locks that ran least recently. Locks that were requested with Once have a separate
 // limit: see below.

@@ -103,7 +103,7 @@ func (hs *Book) AssignUsers() {
 	}
 }
 
-// Needed returns the schedules that a sweep would keep, in no order. For now, see fsm.Machine.Usage.
+// Needed returns the schedules that a sweep would keep, in no order. For now, see fsm.View.Usage.
 func (k *Clerk) Needed(now schema.Millis) []*History {
 	at, idle := k.Ago(0), max(now, k.Now)-k.Now
 	at.Table += idle
