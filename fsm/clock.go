@@ -7,6 +7,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file relates the table's time to real time: see Time in the package comment. A gap is a span that the table has not
+// counted, such as an outage. The steady time is the table's time plus all earlier gaps.
+
 // Clock returns the table's clock.
 func (m *View) Clock() schema.Clock { return m.clock }
 
@@ -23,3 +26,16 @@ func (m checker) checkClock() error {
 	}
 	return nil
 }
+
+// NowAt estimates the table's time at a Unix time after its last entry.
+func (m *View) NowAt(unix schema.Millis) schema.Millis {
+	s := m.clock.Synced()
+	if s.Unix == 0 || unix < s.Unix {
+		return m.now
+	}
+	return max(m.now, s.Table+unix-s.Unix)
+}
+
+func (m *Machine) ago(span schema.Millis) schema.Moment { return m.entryTime().Ago(span) }
+
+func (m *View) steadyTime(at schema.Millis) schema.Millis { return m.entryTime().SteadyTime(at) }

@@ -227,3 +227,86 @@ func TestServersThatAreOffAtNightKeepAMonthlyPeriod(t *testing.T) {
 		t.Errorf("overdue within its period: %+v", s)
 	}
 }
+
+func TestAHoldNeverForgetsThatItHadTies(t *testing.T) {
+	plain := schema.Acquire{Owner: "ann", ID: schema.RequestID{1}, Locks: []string{"a"}, Block: true, Autounlock: true, Process: schema.Process{Host: "h", PID: 7}}
+	tied := plain
+	tied.HadTies = true
+	other, release := schema.Acquire{Owner: "bob", Locks: plain.Locks}, schema.Release{Owner: "bob", Locks: plain.Locks}
+	for name, c := range map[string]struct {
+		format   uint64
+		commands []schema.Command
+		want     bool
+	}{
+		"no ties":              {schema.LatestFormat, []schema.Command{plain}, false},
+		"the request":          {schema.LatestFormat, []schema.Command{tied, plain}, true},
+		"a repeat":             {schema.LatestFormat, []schema.Command{plain, tied}, true},
+		"a waiter":             {schema.LatestFormat, []schema.Command{other, tied, plain, release}, true},
+		"a waiter's repeat":    {schema.LatestFormat, []schema.Command{other, plain, tied, release}, true},
+		"a note":               {schema.LatestFormat, []schema.Command{plain, schema.NoteHadTies{Fences: []schema.Fence{1, 5}}, schema.NoteTies{Fences: []schema.Fence{1}, Tied: false}}, true},
+		"the next holder":      {schema.LatestFormat, []schema.Command{tied, other, schema.Release{Fence: 1}, plain}, false},
+		"the format before it": {schema.FormatHadTies - 1, []schema.Command{tied, schema.NoteHadTies{Fences: []schema.Fence{1}}}, false},
+	} {
+		m := New()
+		apply(m, schema.UseFormat{Format: c.format})
+		apply(m, c.commands...)
+		for _, m := range []*Machine{m, restored(t, m)} {
+			h := m.Hold(m.Counts().Fence)
+			if h == nil || h.Owner != "ann" || h.HadTies() != c.want {
+				t.Errorf("%s: got the hold %+v, want one of ann that had ties: %v", name, h, c.want)
+			}
+		}
+	}
+}
+
+func TestOnlyASyncAfterAProvenEndFreesALock(t *testing.T) {
+	const owner, grace = "pod_1_ann", 1000
+	gone, good := schema.NoteGone{Ask: schema.Ask{Node: 1, Seq: 1}, Grace: grace}, schema.Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: "b/8"}
+	for name, c := range map[string]struct {
+		before []schema.Command
+		at     schema.Millis
+		report schema.Synced
+		want   schema.Code
+	}{
+		"another container of the host": {[]schema.Command{gone, schema.NoteGone{Ask: gone.Ask, Grace: 2 * grace}}, grace + 1, good, schema.Done},
+		"no proof":                      {nil, grace + 1, schema.Synced{Fence: 1, GoneAt: 0, User: "ann", Boot: "b/8"}, schema.NotHeld},
+		"during the grace":              {[]schema.Command{gone}, grace, good, schema.NotHeld},
+		"the holder has renewed":        {[]schema.Command{gone, schema.Renew{Owner: owner, Fence: 1}}, grace + 1, good, schema.NotHeld},
+		"the hold has moved":            {[]schema.Command{gone, schema.Move{Owner: owner, Fence: 1, Process: schema.Process{Host: "pod", PID: 2, Boot: "b/7"}}}, grace + 1, good, schema.NotHeld},
+		"a sync from before its return": {[]schema.Command{gone, schema.Renew{Owner: owner, Fence: 1}, schema.NoteGone{Ask: gone.Ask, Grace: 2 * grace}}, 3 * grace, good, schema.NotHeld},
+		"another user":                  {[]schema.Command{gone}, grace + 1, schema.Synced{Fence: 1, GoneAt: grace, User: "bob", Boot: "b/8"}, schema.Refused},
+		"another kernel":                {[]schema.Command{gone}, grace + 1, schema.Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: "c/7"}, schema.Refused},
+		"an unknown kernel":             {[]schema.Command{gone}, grace + 1, schema.Synced{Fence: 1, GoneAt: grace, User: "ann", Boot: ""}, schema.Refused},
+	} {
+		m := writerTable(t, schema.FormatSynced, c.before...)
+		m.now = c.at
+		got := m.execute(schema.Ask{}, c.report)
+		if got.Code != c.want || (m.Hold(1) == nil) != (c.want == schema.Done) {
+			t.Errorf("%s: got %+v and the hold %+v, want %v", name, got, m.Hold(1), c.want)
+		}
+	}
+}
+
+func (t *twin) noteGone(c schema.NoteGone) schema.Result {
+	for i, h := range t.holds {
+		if h.Ask == c.Ask && c.Ask != (schema.Ask{}) && h.Autounlock && h.Resumed == nil && h.ReturnBy() == 0 && h.GoneAt() == 0 {
+			t.holds[i].SetGoneAt(t.now + c.Grace)
+		}
+	}
+	return schema.Result{}
+}
+
+// synced gets only the hold's own user and boot.
+func (t *twin) synced(c schema.Synced) schema.Result {
+	h := t.hold(c.Fence)
+	switch {
+	case h == nil || h.GoneAt() != c.GoneAt || t.now <= c.GoneAt:
+		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
+	case c.Boot == "" || c.Boot != h.Process.Boot:
+		return schema.Result{Code: schema.Refused}
+	}
+	r := schema.Result{Fence: h.Fence, Locks: h.Locks}
+	t.holderGone(*h)
+	t.settle()
+	return r
+}

@@ -2,9 +2,15 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
+	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// This file ends a hold whose holder needs time to stop its job: see Notice, Awaited holds and Wary breaks in the package
+// comment. A hold is ending from its notice on. An awaited hold outlasts its notice until there is evidence that the holder
+// has stopped.
 
 // evict takes a hold away from its holder. A hold without a Notice ends at once, and the caller must
 // call grantWaiters. Any other hold begins to end, unless it is ending already.
@@ -112,4 +118,126 @@ func (m checker) checkNotice(h *schema.Hold) error {
 		return fmt.Errorf("I22: fence %d is orphaned without a notice and autounlock, or in the future", h.Fence)
 	}
 	return nil
+}
+
+// formatAwaited is the first format in which a pin, or Acquire.Awaited, makes a hold awaited.
+const formatAwaited = 11
+
+func isAwaitedInner(h *schema.Hold) bool { return h.IsInner() && h.Detail.Awaited }
+
+// mustBecomeAwaited reports whether another job could end the hold, although no clock stops its work.
+func (m *Machine) mustBecomeAwaited(h *schema.Hold) bool {
+	if m.format < formatAwaited || h.Detail == nil || h.Detail.Awaited {
+		return false
+	}
+	unstoppable := h.Pin.Pinned || h.Stranded()
+	dependsOnOthers := h.Detail.Replace || h.Under() != 0
+	return unstoppable && dependsOnOthers
+}
+
+// awaitIfPinned sees each new state of a hold before the table does. The mark outlasts the pin, because the
+// renewal that removes the pin may be the first to tell the holder of its notice.
+func (m *Machine) awaitIfPinned(h *schema.Hold) {
+	if m.mustBecomeAwaited(h) {
+		d := *h.Detail
+		d.Awaited, h.Detail = true, &d
+	}
+}
+
+// beginAwaiting is the change to formatAwaited.
+func (m *Machine) beginAwaiting() {
+	for _, c := range m.holds.claims {
+		if m.mustBecomeAwaited(c.hold) {
+			m.replaceHold(c, new(*c.hold))
+		}
+	}
+}
+
+// takesNotice reports whether a notice with this cause counts. It replaces only an earlier one that is milder.
+func takesNotice(h *schema.Hold, cause schema.Cause) bool {
+	switch {
+	case h.Ending == nil:
+		return true
+	case h.GivingWay():
+		return !cause.GivesWay()
+	}
+	return cause == schema.CauseBroken && h.IsAwaited() && !h.ShowsTicket()
+}
+
+// outlastsParent reports whether a guest would make its parent linger.
+func (m *Machine) outlastsParent(g *claim) bool {
+	return g.hold.ShowsTicket() || g.hold.Detail.Awaited || m.wouldLinger(g)
+}
+
+func (m *Machine) wouldLinger(c *claim) bool {
+	return slices.ContainsFunc(m.guests[c.hold.Fence], m.outlastsParent)
+}
+
+// seesAlive reports whether a node, a pidstatd or a tie would have reported the end of the holder.
+func (m *View) seesAlive(h *schema.Hold) bool {
+	if !h.Autounlock || h.Suspended != nil || h.IsReserved() || h.Stranded() || h.Unsure() != "" {
+		return false
+	}
+	o := h.Process.Origin()
+	_, watches := m.records.SightOf(h)
+	// An unwatched origin gets a record only if one of its holds needs a watcher.
+	sightIsKnown := m.records.Find(o) != nil || h.NeedsWatcher() || m.sites.HasBoot(o.BootID())
+	return watches && sightIsKnown
+}
+
+// noticeBreak gives notice to a broken hold.
+func (m *Machine) noticeBreak(c *claim, by string, wary bool) {
+	h := *c.hold
+	spares := wary && m.seesAlive(&h)
+	isOutlived := h.Ending != nil && h.Ending.Outlived
+	switch {
+	case takesNotice(&h, schema.CauseBroken), isOutlived && !spares:
+		m.beginEnding(c, schema.Ending{Cause: schema.CauseBroken, By: by, Wary: wary})
+	case h.Ending.Wary && !wary:
+		h.Ending = &schema.Ending{Cause: schema.CauseBroken, By: h.Ending.By, At: h.Ending.At}
+		m.replaceHold(c, &h)
+	}
+}
+
+// outlivesBreak reports whether a broken hold stays, although its time is over.
+func (m *Machine) outlivesBreak(h *schema.Hold) bool {
+	return h.Ending.Wary && !h.Ending.Outlived && m.seesAlive(h)
+}
+
+func (m *Machine) awaitHolder(c *claim) {
+	h, e := *c.hold, *c.hold.Ending
+	e.Outlived, h.Ending = true, &e
+	m.replaceHold(c, &h)
+}
+
+// Survivor returns f and its holder's host if that holder lives on after its notice, and so keeps the lock.
+// Otherwise it returns those of such a guest, or 0.
+func (m *View) Survivor(f schema.Fence, now schema.Millis) (_ schema.Fence, host string) {
+	c := m.holds.byKey.get(uint64(f))
+	if c != nil && m.survives(c.hold, now) {
+		return f, c.hold.Process.Host
+	}
+	for _, g := range m.guests[f] {
+		found, host := m.Survivor(g.hold.Fence, now)
+		if found != 0 {
+			return found, host
+		}
+	}
+	return 0, ""
+}
+
+// survives does not wait for the mark Outlived, which a Failover may delay.
+func (m *View) survives(h *schema.Hold, now schema.Millis) bool {
+	e := h.Ending
+	if e == nil || h.GivingWay() {
+		return false
+	}
+	waits := e.Wary || h.EndingTime() == 0
+	isLate := waits && now > e.At+h.Notice
+	return e.Outlived || isLate && m.seesAlive(h)
+}
+
+func untoldText(h *schema.Hold) string {
+	return fmt.Sprintf("%s stays held, because a break cannot stop its holder, process %d on %s: end that process, or add --now to let the next job run beside it",
+		wire.Brief(h.Locks[0]), h.Process.PID, wire.Brief(h.Process.Host))
 }

@@ -1,13 +1,18 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// This file has the commands that stop new grants: see Pauses in the package comment. A pause covers a lock, a prefix, a
+// host or a slot. A paused host is drained, and a paused slot is stopped. The effects of stopped slots are in stopped.go.
 
 // Pauses returns the pauses that are in effect.
 func (m *View) Pauses() schema.Pauses { return m.pauses }
@@ -197,4 +202,136 @@ func (m checker) checkPauses() error {
 		}
 	}
 	return m.checkBarred()
+}
+
+// mayBe reports whether nothing shows that two known computers differ. Copies of an image may share a system.
+func mayBe(c schema.Computer, other schema.Computer) bool {
+	cardsDiffer := c.Cards != other.Cards && c.Cards != "" && other.Cards != ""
+	return c.System == other.System && !cardsDiffer
+}
+
+// drainsOf yields the index of each drain that covers a known computer, with that computer's record.
+func drainsOf(p schema.Pauses, records schema.Hosts) iter.Seq2[int, *schema.Host] {
+	return func(yield func(int, *schema.Host) bool) {
+		if len(p) == 0 {
+			return
+		}
+		for _, h := range records {
+			if h.Computer.System == "" {
+				continue
+			}
+			for _, i := range append(p.Covering(nil, h.Host), p.Covering(nil, h.Alias)...) {
+				if p[i].Scope == schema.ScopeHost && !yield(i, h) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// noteDrained lets the pause i remember the computer that has its name now. A connected one counts before others.
+func (m *Machine) noteDrained(i int) {
+	var found *schema.Host
+	for _, h := range drainsOf(m.pauses[i:i+1], m.records) {
+		if found == nil || h.State == schema.HostConnected {
+			found = h
+		}
+	}
+	if found != nil && m.format >= schema.FormatDrainedComputers {
+		m.pauses = slices.Clone(m.pauses)
+		m.pauses[i].Computer = schema.Computer{System: found.Computer.System, Cards: found.Computer.Cards}
+	}
+}
+
+// completeDrains gives the drains that know no computer yet the one that these records describe.
+func (m *Machine) completeDrains(records schema.Hosts) {
+	for i := range drainsOf(m.pauses, records) {
+		if m.format >= schema.FormatDrainedComputers && m.pauses[i].Computer.System == "" {
+			m.noteDrained(i)
+		}
+	}
+}
+
+// InheritedDrains returns the names of the drains whose own computer is not connected, while another one is, under that name.
+func (m *View) InheritedDrains() (names []string) {
+	own, other := make([]bool, len(m.pauses)), make([]bool, len(m.pauses))
+	for i, h := range drainsOf(m.pauses, m.records) {
+		if was := m.pauses[i].Computer; was.System != "" && h.State == schema.HostConnected {
+			own[i], other[i] = own[i] || mayBe(was, h.Computer), other[i] || !mayBe(was, h.Computer)
+		}
+	}
+	for i, p := range m.pauses {
+		if other[i] && !own[i] {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+func (m *Machine) pauseSlots(c schema.PauseSlots) schema.Result {
+	var added schema.Pauses
+	count, held := m.pools.Count(c.Lock), m.heldNumbers(c.Lock)
+	for _, n := range c.Slots {
+		switch {
+		case m.stopped(c.Lock).Has(n):
+		case count != 0 && n >= count && !held.has(n):
+			return refused(fmt.Sprintf("%s has no slot %d: its numbers are 0 to %d", wire.Brief(c.Lock), n, count-1))
+		default:
+			added = append(added, schema.Paused{Pause: schema.Pause{Scope: schema.ScopeSlot, Name: c.Lock, By: c.By, Reason: c.Reason}, Since: m.now, Slot: n})
+		}
+	}
+	if len(m.pauses)+len(added) > schema.MaxPauses {
+		return refused(fmt.Sprintf("cannot pause: there can be only %d pauses, and each slot is one; resume some first", schema.MaxPauses))
+	}
+	pauses := slices.Concat(m.pauses, added)
+	slices.SortFunc(pauses, schema.Paused.Compare)
+	m.changeStops(c.Lock, pauses)
+	return schema.Result{}
+}
+
+// heldNumbers returns the numbers that the holders of a lock have, in any mode.
+func (m *Machine) heldNumbers(name string) *slotSet {
+	held := new(slotSet)
+	if l := m.locks.get(name); l != nil {
+		for s := l.holders.head; s != nil; s = s.next {
+			held.putAll(s.claim.hold.SlotsIn(name), true)
+		}
+	}
+	return held
+}
+
+func (m *Machine) unpauseSlots(c schema.UnpauseSlots) schema.Result {
+	pauses := slices.DeleteFunc(slices.Clone(m.pauses), schema.PoolSlots(c).Includes)
+	if len(pauses) == len(m.pauses) {
+		return schema.Result{Code: schema.NotHeld}
+	}
+	m.changeStops(c.Lock, pauses)
+	return schema.Result{}
+}
+
+func (m *Machine) reclaimSlots(c schema.ReclaimSlots) schema.Result {
+	stopped := m.stopped(c.Lock).Only(schema.SlotList(c.Slots).Has)
+	if len(stopped) == 0 {
+		return schema.Result{Code: schema.NotHeld}
+	}
+	return m.reclaimHolds(func(h *schema.Hold) bool { return h.HasSlot(c.Lock, stopped...) })
+}
+
+// changeStops replaces the pauses by a list that differs in the slots of one lock.
+func (m *Machine) changeStops(name string, pauses schema.Pauses) {
+	m.pauses, m.stops = pauses, slotStops(pauses)
+	m.applyStops(name)
+	m.grantWaiters()
+}
+
+// slotStops returns Machine.stops.
+func slotStops(p schema.Pauses) map[string]*schema.SlotList {
+	stops := make(map[string]*schema.SlotList)
+	for _, v := range p {
+		if v.Scope == schema.ScopeSlot {
+			list := cmp.Or(stops[v.Name], new(schema.SlotList))
+			*list, stops[v.Name] = append(*list, v.Slot), list
+		}
+	}
+	return stops
 }

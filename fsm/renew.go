@@ -2,6 +2,10 @@ package fsm
 
 import "github.com/lockerd/lockerd/fsm/schema"
 
+// This file has the commands that let a hold last longer. A renewal says that the holder lives, and may attach the hold to a
+// new connection. An extension moves the time limit. A hold is private until the table lends it to a reader, and a renewal
+// changes a private hold in place.
+
 // Most commands of a farm are renewals that change only two numbers of a hold: Renewed and Pin.Turn. Such
 // a plain renewal writes them in place, and leaves the indexes alone. Holds must still be immutable for all who
 // have got them. So it changes only a private hold: a copy that an earlier plain renewal has made, and that
@@ -85,4 +89,50 @@ func (m *Machine) lendFence(f schema.Fence) {
 	if c := m.holds.byKey.get(uint64(f)); c != nil {
 		m.lend(c)
 	}
+}
+
+func (m *Machine) renewHolds(c schema.RenewHolds) (r schema.Result) {
+	for i, v := range c.Renewals {
+		cl := m.holds.byKey.get(uint64(v.Fence))
+		if cl != nil && renewalFits(v, cl.hold) {
+			m.renewHold(cl, schema.Ask{}, schema.Renew{Pin: v.Pin, PinnedBy: cl.hold.PinnedBy(), PinKind: cl.hold.StatedFacts().Pin})
+		} else {
+			r.Left = append(r.Left, uint32(i))
+		}
+	}
+	return r
+}
+
+// renewalFits reports whether the short form says all that its Renew says, and the sender needs no news of h.
+func renewalFits(v schema.Renewal, h *schema.Hold) bool {
+	usable := h.Suspended == nil && !h.IsReserved()
+	return usable && h.Ending == nil && v.Digest == schema.RenewalDigest(h.Owner, h.PinnedBy(), h.StatedFacts().Pin)
+}
+
+// AttachSent returns the Renew.Sent with which a node repeats the present attachment of a hold, without undoing a later one.
+func (m *View) AttachSent(f schema.Fence) uint64 {
+	c := m.holds.byKey.get(uint64(f))
+	if c == nil || m.format < schema.FormatSent {
+		return 0
+	}
+	return max(c.hold.AttachSent(), 1)
+}
+
+func (m *Machine) extend(c schema.Extend) schema.Result {
+	r := m.reserve(c.Pass, nil)
+	if r.Code != schema.Done {
+		return r
+	}
+	cl := m.ticketHolder(c.Pass)
+	h := *cl.hold
+	if !h.IsReserved() {
+		return refused("only a reservation can be extended")
+	}
+	h.Limit = m.now - h.Granted + c.For
+	if reason := m.extensionBeyondMaxHold(cl.hold, h.Limit); reason != "" {
+		return refused(reason)
+	}
+	m.replaceHold(cl, &h)
+	m.events = append(m.events, m.holdEvent(schema.EventRenewed, &h))
+	return r
 }

@@ -2,6 +2,9 @@ package fsm
 
 import "github.com/lockerd/lockerd/fsm/schema"
 
+// This file has the cheap copies of a table that readers take with them: all claims, or all except the claims. snapshot.go
+// has the whole copy.
+
 // Table returns the snapshot's holds and waiters. It sets Table.Now to now, which may be later than
 // the time of the snapshot. Callers count ages and remaining times from Table.Now.
 func (s *Snapshot) Table(now schema.Millis) schema.Table {
@@ -38,3 +41,23 @@ func (s *Snapshot) tableOf(now schema.Millis, holds []*schema.Hold, waits []*sch
 	}
 	return t
 }
+
+// Claims has the holds and the waiters of a table at one moment. Like a [Snapshot], it is immutable.
+type Claims struct{ part Snapshot }
+
+// SnapshotOfClaims is like [View.Snapshot], but its cost does not grow with the results and the histories.
+func (m *View) SnapshotOfClaims() *Claims {
+	return &Claims{Snapshot{holds: m.holds.share(), waits: m.waits.share()}}
+}
+
+// Holds is like [Snapshot.Holds].
+func (c *Claims) Holds() []*schema.Hold { return c.part.Holds() }
+
+// UnsortedHolds is like Holds, for a caller that wants only a few of them.
+func (c *Claims) UnsortedHolds() []*schema.Hold { return c.part.holds.values() }
+
+// Waits is like [Snapshot.Waits].
+func (c *Claims) Waits() []*schema.Wait { return c.part.Waits() }
+
+// UnsortedWaits is like [Claims.UnsortedHolds].
+func (c *Claims) UnsortedWaits() []*schema.Wait { return c.part.waits.values() }

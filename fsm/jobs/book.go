@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/share"
 )
 
+// This file keeps the results. It adds the run of each ended hold, and forgets results when their memory is full.
+
 // anyProgram is the Digest, beside an empty Program, of a failure from before FormatResults, whose job is not known.
 const anyProgram = 1
 

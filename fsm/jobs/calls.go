@@ -7,6 +7,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file notes requests, and calls that end without a run. A waiter is lost if its client may be dead. A spare is a
+// request that only waits to replace a running job.
+
 // numberOf is a short form of the id, which is 0 only for the zero id.
 func numberOf(id schema.RequestID) uint64 {
 	if id == (schema.RequestID{}) {

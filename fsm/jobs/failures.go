@@ -7,6 +7,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file alone decides whether a run opens a failure, and which remedy closes it.
+
 // LateExit returns the Exit of a hold that has ended with cause and had, after a late release has told another one.
 // wantsExit says that its job has a name, and no promise of a status.
 func (t Time) LateExit(cause schema.Cause, had, told schema.Exit, wantsExit bool) schema.Exit {

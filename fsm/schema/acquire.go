@@ -9,6 +9,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
+// This file has the terms of a request for locks, and what a hold keeps of them. A share is what a request takes of one
+// lock, and a rank is the place of a waiter in its queues.
+
 // Amount is the part of one lock that a request takes: Take slots of a pool with Count slots. With a Take
 // of 0, the request takes the lock itself, in its Mode. With a Count of 0, the pool needs a stored count.
 type Amount = request.Amount
@@ -271,8 +274,6 @@ func (a Rank) Before(b Rank) bool {
 
 // WaitsByRank orders waiters as their queues do.
 func WaitsByRank(a, b *Wait) int { return a.Rank().Compare(b.Rank()) }
-
-// This file has the rules that protect a proven user where a node cannot check a request by itself.
 
 // FormatProven is the first format with Acquire.Proven, Acquire.PublicID, Dismiss.Stated and Output.Key.
 const FormatProven = 15

@@ -9,6 +9,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
+// This file has the records for a holder that has gone silent: the states of its contact, its pin, and the commands with
+// which nodes report on it. See Failover in the comment of package fsm.
+
 const (
 	// MaxFailover is the longest [Extras].Failover: one week.
 	MaxFailover = Millis(request.MaxFailover)

@@ -8,6 +8,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
+// This file has the records for holds under other holds. A guest runs under a parent, and a reservation is a parent without
+// a holder. See Guests in the comment of package fsm.
+
 // IsInner reports whether the hold runs inside the job of its parent: see [Pass.Inner].
 func (h *Hold) IsInner() bool { return h.Detail != nil && h.Detail.Pass.Inner() }
 

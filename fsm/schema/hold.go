@@ -7,6 +7,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
+// This file has the two kinds of claims, Hold and Wait, with the deadlines and the standing of a hold. A standing says
+// whether a hold is fine, or needs a person.
+
 // A node can deliver a Renew with Attach long after its client has moved on. So a hold remembers
 // Renew.Sent of its attachment, and refuses those that were sent earlier.
 

@@ -9,6 +9,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
+// This file says where requests come from. An origin is a host's name with a boot id, a Host is the leader's record of an
+// origin, and a site is a host together with its containers.
+
 const (
 	// MaxHosts is the largest number of [Host] records in the table.
 	MaxHosts = 65_536

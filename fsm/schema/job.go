@@ -10,6 +10,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
+// This file says what a job is and how it has ended, and has the commands that open or close its failures. A call is one
+// start of a client. Package jobs has the rules.
+
 // FormatCalls is the first format with [Call], [Accepted] and Selection.Job.
 const FormatCalls = 10
 
@@ -323,9 +326,6 @@ func (c GiveUp) validateCall() error {
 	}
 	return cmp.Or(c.validate(), c.Call.validate(), wire.CheckText("reason", c.Reason, MaxHoldReason), wire.CheckText("boot id", c.Boot, MaxHost))
 }
-
-// This file alone decides what opens and what closes a failure: see Machine.opens and remedy.closes. The file samejob.go
-// finds the jobs that a run concerns, and failures_counted.go keeps the rules of the formats without a ledger.
 
 // FormatLedger is the first format in which a job with a Call has a ledger, and which has FailedCall.Spare.
 const FormatLedger = 13

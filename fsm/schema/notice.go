@@ -12,6 +12,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
+// This file has the notice that tells a holder to stop, and the commands with which a holder or its node reports on a
+// running job. See Notice in the comment of package fsm.
+
 // FormatChild is the first format with [NoteChild].
 const FormatChild = 10
 
@@ -27,8 +30,6 @@ func (c NoteChild) validate() error { return KeptBy{Fence: c.Fence}.validate() }
 func (h *Hold) KeptForChild() bool {
 	return h.Facts().Kept == fact.KeptChild
 }
-
-// This file has the rules for named holders that report no status: see Results in the comment of package fsm.
 
 // FormatDeaths is the first format with [NoteExit], [ExitDied], [ExitLeft], Acquire.SignsOff and Event.WantsExit.
 const FormatDeaths = 12
@@ -562,8 +563,6 @@ func (h *Hold) Intruder() string {
 	}
 	return h.Detail.Intruder
 }
-
-// This file has the rule for the break of a living holder: see Wary breaks in the comment of package fsm.
 
 // FormatWary is the first format with Break.Wary.
 const FormatWary = 15

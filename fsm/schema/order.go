@@ -9,6 +9,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
+// This file has the orders to several nodes, and their commands. A part is one node's share of an order. Package orders has
+// the rules.
+
 // OrderID is the number of an order. Each new order gets the next number. A number is never
 // reused. Zero means none.
 type OrderID uint64

@@ -11,6 +11,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
+// This file has the pauses, which stop new grants for a lock, a prefix, a host or a slot. See Pauses in the comment of
+// package fsm.
+
 // A drain belongs to a name, and clouds give the name of an old host to a new one. So a drain remembers its
 // computer, and people can be told when another one has inherited it.
 

@@ -12,6 +12,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
+// This file has the settings of pools. A pool is a lock with a count of slots. See Pools in the comment of package fsm.
+
 // A pool with SetSlots.PerUser has a cap. A waiter that its cap rules out is set aside, so it keeps its place
 // and holds up nobody. Overdue holds do not count: otherwise a user's dead jobs would keep that user's
 // waiters out of the queue, and nothing would ask for their slots.

@@ -8,6 +8,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
+// This file has the bytes of the holds, waiters and runs in a snapshot, and of the small values that all codecs share.
+
 // ReadHold reads a hold of a snapshot into h. The snapshot's version says whether it may have suspensions.
 func ReadHold(r *wire.Reader, h *Hold, format uint64, suspensions bool) {
 	*h = Hold{Fence: Fence(r.Uvarint()), Ask: readAsk(r), Owner: r.Text(MaxOwner, "owner"), ID: r.ID()}

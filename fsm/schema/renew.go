@@ -10,6 +10,9 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
+// This file has the commands that concern existing claims: the renewal of many holds, a cancellation, and the suspension of
+// a saved job.
+
 // Cancel ends waiters with CauseCancelled, in one step. It skips tickets that no longer wait, and
 // Result.Tickets has the others. The table remembers the cancellation with the claimant's turn, so a
 // client that has missed it cannot queue again: see [Cancelled]. Cancel needs format 7.

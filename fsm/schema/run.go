@@ -9,6 +9,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
+// This file has the runs of a lock, with their exit statuses, checkpoints and output. A schedule is a lock that runs with
+// Once, and a series is the runs of one job with checkpoints. Package runs has the rules.
+
 // FormatCheckpoints is the first format with [NoteCheckpoint].
 const FormatCheckpoints = 9
 
@@ -57,8 +60,6 @@ func (c NoteCheckpoint) validate() error {
 	}
 	return cmp.Or(err, wire.CheckText("owner", c.Owner, MaxOwner))
 }
-
-// This file tells apart the jobs that run with Once under one lock: see Runs in the comment of package fsm.
 
 // FormatOnceJobs is the first format with Run.JobName and Result.RunExit.
 const FormatOnceJobs = 15
@@ -135,8 +136,6 @@ func (o Output) validate() error {
 	}
 	return cmp.Or(wire.CheckText("owner", o.Owner, MaxOwner), wire.CheckText("user name", o.User, MaxOwner), checkNames(o.Locks))
 }
-
-// This file decides how long the waiters of a job with checkpoints go first: see Sequels in the comment of package fsm.
 
 const (
 	// FormatPrecedence is the first format with Run.Checkpoint, and in which a waiter can lose Continues.
@@ -329,8 +328,6 @@ const ClockSlack = Millis(60_000)
 
 // IsOverdue reports whether the schedule has missed its time at a Unix time.
 func (s Schedule) IsOverdue(unix Millis) bool { return s.Due != 0 && unix > s.Due }
-
-// This file has the rules for a job that goes on from a checkpoint under a later hold: see Sequels in the comment of package fsm.
 
 // FormatSequels is the first format with Wait.Continues, Run.Begun, Detail.Intruder and Detail.StartedOver.
 const FormatSequels = 12

@@ -8,6 +8,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 )
 
+// This file has the commands that concern the cluster rather than a lock.
+
 // Settle says that a node or a holder of a former cluster has called. If this cluster is new, it has taken
 // that cluster's place without its data, and jobs may run under locks that it does not know. The table then
 // does what fsm.Machine.Recover does for such jobs: it grants nothing for a minute, and lifts its fences above

@@ -6,6 +6,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
+// This file has the values that the table gives to its readers. They are never stored.
+
 // CountedWaits returns Waits without the standbys that fsm.View.LongestCountedWait leaves out.
 func (t Table) CountedWaits() []*Wait {
 	holders := make(map[string][]*Hold) // of the locks that have standbys

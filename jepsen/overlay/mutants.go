@@ -385,13 +385,13 @@ func drift() schema.Ticket {
 	{
 		Name: "forgotten-run", About: "the table forgets a run when it ends",
 		Check:    "each firing has one run",
-		Patches:  []Patch{{"fsm/run.go", "if len(locks) == 0 || exit == schema.ExitNotRun {", "if len(locks) == 0 || start.Once || exit == schema.ExitNotRun {"}},
+		Patches:  []Patch{{"fsm/runs.go", "if len(locks) == 0 || exit == schema.ExitNotRun {", "if len(locks) == 0 || start.Once || exit == schema.ExitNotRun {"}},
 		Workload: "once", Nodes: 3,
 	},
 	{
 		Name: "waiter-runs", About: "a request that waits is never skipped",
 		Check:    "no job runs twice",
-		Patches:  []Patch{{"fsm/run.go", "m.ranFor(&w.Request, w.Asked); skip {", "m.ranFor(&w.Request, w.Asked); skip && false {"}},
+		Patches:  []Patch{{"fsm/runs.go", "m.ranFor(&w.Request, w.Asked); skip {", "m.ranFor(&w.Request, w.Asked); skip && false {"}},
 		Workload: "once", Nodes: 3,
 	},
 	{

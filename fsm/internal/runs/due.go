@@ -8,6 +8,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file says when the next run of a schedule is due. The period is the longest recent time between two starts. A
+// schedule is served by a run that has not failed, and excused by a Dismiss.
+
 // Excuse makes the time of the selected schedules count from their last runs, whatever their results.
 // After a mute, it counts from the mute's end.
 func (k *Clerk) Excuse(d *jobs.Dismissal) {

@@ -8,6 +8,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file tells apart several named jobs that run with Once under one lock.
+
 // onceRuns has the latest of some runs with Once, and the latest that has succeeded. Both may be nil.
 type onceRuns struct{ last, good *schema.Run }
 

@@ -5,6 +5,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file connects the table with the orders, whose rules are in package orders.
+
 // Orders returns the open orders, sorted by id, and the remembered closed orders, by closing time.
 func (m *View) Orders() (open, closed []*schema.Order) {
 	all := m.orders.Clone()
@@ -44,3 +46,5 @@ func (m *Machine) endOrder(c schema.OrderEnd) schema.Result {
 	}
 	return result
 }
+
+func (m checker) checkOrders() error { return m.orderClerk().Check(m.floor != 0) }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -11,6 +12,35 @@ import (
 	"github.com/lockerd/lockerd/fsm/internal/wire"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
+
+// TestRemovedServersAreBounded removes more servers than the table remembers, and the table
+// drops the oldest. An earlier snapshot does not change.
+func TestRemovedServersAreBounded(t *testing.T) {
+	m := New()
+	apply(m, schema.NodeJoin{Name: "n", Nonce: [16]byte{1}})
+	apply(m, schema.NodesAway{Nodes: []schema.Incarnation{1}}) // adds another part to the snapshot
+	apply(m, schema.RemoveServer{ID: "first"})
+	before := m.Snapshot()
+	apply(m, schema.RemoveServer{ID: "first", Out: true})
+	for i := range schema.MaxRemoved {
+		apply(m, schema.RemoveServer{ID: fmt.Sprint(i), Out: true})
+	}
+	mustCheck(t, m)
+	if before.removed[0].Out {
+		t.Error("the earlier snapshot has changed")
+	}
+	back, err := restoreFlawless(encode(t, m))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !back.Nodes()[0].Away {
+		t.Error("the restored node is connected, want disconnected")
+	}
+	list := back.Removed()
+	if len(list) != schema.MaxRemoved || list[0].ID != "0" || list[schema.MaxRemoved-1].ID != fmt.Sprint(schema.MaxRemoved-1) || !slices.Equal(list, m.Removed()) {
+		t.Errorf("got %d removed servers, from %+v to %+v", len(list), list[0], list[len(list)-1])
+	}
+}
 
 // tableWithRevokedTokens returns a table of format 3 with a hold and three revoked tokens.
 func tableWithRevokedTokens(t testing.TB) *Machine {
@@ -127,5 +157,32 @@ func TestRestoreRefusesDamagedListsOfRevokedTokens(t *testing.T) {
 		if _, err := restoreFlawless(seal(good[:i])); !errors.Is(err, wire.ErrCorrupt) {
 			t.Errorf("cut to %d bytes: got %v, want %v", i, err, wire.ErrCorrupt)
 		}
+	}
+}
+
+// tableOfFormat2 returns a table with a hold, in a cluster that uses format 2.
+func tableOfFormat2(t testing.TB) *Machine {
+	t.Helper()
+	m := New()
+	apply(m, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, schema.UseFormat{Format: 2})
+	mustCheck(t, m)
+	return m
+}
+
+func TestTableRemembersItsFormat(t *testing.T) {
+	if f := New().Format(); f != 1 {
+		t.Errorf("a new table: got format %d, want 1", f)
+	}
+	b := encode(t, tableOfFormat2(t))
+	m, err := restoreFlawless(b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m.Format() != 2 {
+		t.Errorf("restored: got format %d, want 2", m.Format())
+	}
+	b[len(magic)+1] = schema.LatestFormat + 1
+	if _, err := restoreFlawless(seal(b[:len(b)-4])); !errors.Is(err, wire.ErrNewer) {
+		t.Errorf("a snapshot of a later format: got %v, want %v", err, wire.ErrNewer)
 	}
 }

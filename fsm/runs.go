@@ -7,6 +7,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// This file connects the table with the histories of runs, which package runs keeps. The methods here do the part that needs
+// the queues: they skip a request with Once because its job has run or is running.
+
 // start returns the Start of a run that is granted now. If the request was queued, w is its waiter.
 func (m *Machine) start(a *schema.Acquire, w *schema.Wait) *schema.Start {
 	s := &schema.Start{At: m.ago(0), Once: a.Once != 0}
@@ -138,4 +141,28 @@ func (m checker) checkRuns() error {
 		}
 	}
 	return nil
+}
+
+func (m *Machine) dropSchedules(c schema.DropSchedules) schema.Result {
+	chosen := m.runClerk().Drop(c)
+	var locks names
+	for _, name := range chosen {
+		locks.add(name)
+	}
+	if !c.DryRun && len(chosen) > 0 {
+		text := fmt.Sprint("names ", len(chosen))
+		if c.User != "" {
+			text += ", user " + c.User
+		}
+		m.notes = append(m.notes, schema.Note{Action: "unschedule", By: c.By, Lock: c.Prefix, Prefix: c.Prefix != "", Text: text}.Shortened())
+	}
+	return schema.Result{Place: len(chosen), Locks: locks.list}
+}
+
+// Schedules returns the locks that have run with Once, in no order.
+func (m *View) Schedules() []schema.Schedule { return m.SchedulesAt(m.unix) }
+
+// SchedulesAt is [View.Schedules] at a Unix time. Runs that seem to end after that time do not count for Due.
+func (m *View) SchedulesAt(unix schema.Millis) []schema.Schedule {
+	return m.runClerk().Schedules(unix)
 }
