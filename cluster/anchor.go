@@ -79,7 +79,7 @@ func (srv *server) anchoredAtAgents(ctx context.Context, fences []schema.Fence) 
 func (srv *server) anchored(ctx context.Context, fences []schema.Fence) ([]schema.Fence, error) {
 	anchored := append(srv.liveness.Anchored(fences), srv.anchoredByTies(ctx, fences)...)
 	keys := make(map[string]bool)
-	srv.replica.View(func(m *fsm.Machine) {
+	srv.replica.View(func(m *fsm.View) {
 		for _, f := range fences {
 			if h := m.Hold(f); h != nil {
 				keys[liveness.KeyOf(h.Process)] = true

@@ -68,7 +68,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		},
 		peerwire.AskClaimStates: srv.comparison(peerwire.AskClaimStates, inJSON(func(_ context.Context, list []pending.ClaimState) ([]pending.ClaimState, error) {
 			list = recoded(list, transport.ListFromUTF8)
-			srv.replica.View(func(m *fsm.Machine) { reads.FillClaimStates(m, list) })
+			srv.replica.View(func(m *fsm.View) { reads.FillClaimStates(m, list) })
 			return recoded(list, transport.ListToUTF8), nil
 		})),
 		peerwire.AskOwned: srv.comparison(peerwire.AskOwned, inJSON(func(_ context.Context, p liveness.Place) ([]liveness.Hold, error) {

@@ -44,7 +44,7 @@ func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 	}
 	watched := own && n.liveness.Watching()
 	var list []liveness.Hold
-	err := n.server.View(ctx, func(m *fsm.Machine) {
+	err := n.server.View(ctx, func(m *fsm.View) {
 		holds, waits := m.ByProcess(p.Host, p.PID)
 		for _, h := range holds {
 			if watched && liveness.AwaitsSync(h) {
@@ -106,7 +106,7 @@ func (srv *server) awaitOrphans(ctx context.Context, fences []schema.Fence) {
 	defer cancel()
 	for ; ctx.Err() == nil; _ = ctxtime.Sleep(ctx, 100*time.Millisecond) {
 		orphans := false
-		err := srv.View(ctx, func(m *fsm.Machine) {
+		err := srv.View(ctx, func(m *fsm.View) {
 			orphans = slices.ContainsFunc(fences, func(f schema.Fence) bool { h := m.Hold(f); return h != nil && h.Orphaned() != nil })
 		})
 		if err != nil || !orphans {

@@ -40,7 +40,7 @@ func (srv *server) sweepDeparted() {
 	var due map[string]time.Time
 	for ctx := srv.life.Context(); ctx.Err() == nil; _ = ctxtime.Sleep(ctx, sweepEvery) {
 		inTable := make(map[schema.Incarnation]bool)
-		srv.replica.View(func(m *fsm.Machine) {
+		srv.replica.View(func(m *fsm.View) {
 			for _, node := range m.Nodes() {
 				inTable[node.Incarnation] = true
 			}

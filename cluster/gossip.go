@@ -45,7 +45,7 @@ func (n *Node) heardDeath(gone schema.ProcessGone) {
 
 // heardDeath handles a report that gossip has carried. Its node may not have synced, so it ends no hold with pending writes.
 func (lead *leaderTerm) heardDeath(gone schema.ProcessGone) {
-	lead.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.View) {
 		gone.Fences = slices.DeleteFunc(gone.Fences, func(f schema.Fence) bool { return liveness.AwaitsSync(m.Hold(f)) })
 	})
 	if lead.isNews(gone) {
@@ -56,7 +56,7 @@ func (lead *leaderTerm) heardDeath(gone schema.ProcessGone) {
 // isNews reports whether the process still has a hold or waiter that the report names. A node that is
 // cut off from the leader gets no answer, and so repeats its report for as long as that lasts.
 func (lead *leaderTerm) isNews(gone schema.ProcessGone) (news bool) {
-	lead.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.View) {
 		holds, waits := m.ByProcess(gone.Process.Host, gone.Process.PID)
 		news = slices.ContainsFunc(holds, func(h *schema.Hold) bool { return slices.Contains(gone.Fences, h.Fence) }) ||
 			slices.ContainsFunc(waits, func(w *schema.Wait) bool { return slices.Contains(gone.Tickets, w.Ticket) })

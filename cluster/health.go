@@ -138,7 +138,7 @@ func (srv *server) addLimits(f *health.Facts) {
 	f.Disk, f.Snapshot, f.LostFiles = srv.diskWatch.Volume(), srv.diskWatch.SnapshotFailure(), srv.diskWatch.LostFiles()
 	f.History, f.Flaw = srv.history.Err(), srv.replica.Flaw()
 	now := srv.replica.Now()
-	srv.replica.View(func(m *fsm.Machine) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })
+	srv.replica.View(func(m *fsm.View) { f.Limits, f.Fills = m.Usage(now), append(m.Fills(now), f.Fills...) })
 	f.Limits = append(f.Limits, schema.Usage{What: "connected nodes", Used: len(srv.peers.IDs()), Max: peers.Max, Remedy: "split the farm into several clusters"})
 }
 

@@ -99,7 +99,7 @@ func (n *Node) Runs() *history.Runs {
 	}
 	r := new(history.Runs)
 	r.Waits, r.Holds = n.server.history.Durations()
-	n.server.replica.View(func(m *fsm.Machine) { r.Schedules = m.Schedules() })
+	n.server.replica.View(func(m *fsm.View) { r.Schedules = m.Schedules() })
 	r.Pools = history.StoredPools(n.server.replica.Exclusive)
 	r.Services, r.MoreServices = view.ServiceCounts(n.server.replica.View, n.server.replica.Now(), maxServiceLocks)
 	r.Trouble, _ = n.server.HistoryReader().Jobs(n.life.Context(), history.JobQuery{Prefix: true, Failed: true, Trouble: true}) // such a query cannot fail

@@ -106,7 +106,7 @@ func newOrderFarm(t *testing.T) *orderFarm {
 
 // connectedNames returns the names of the nodes that the table has as connected.
 func (n *Node) connectedNames() (names []string) {
-	n.server.replica.View(func(m *fsm.Machine) {
+	n.server.replica.View(func(m *fsm.View) {
 		for _, node := range m.Nodes() {
 			if !node.Away {
 				names = append(names, node.Name)

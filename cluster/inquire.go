@@ -57,7 +57,7 @@ func (srv *server) answerQuestion(ctx context.Context, payload []byte) ([]byte, 
 }
 
 func (srv *server) read(now schema.Millis, q question.Question) (r *question.Reading) {
-	srv.replica.Exclusive(func(m *fsm.Machine) { r = question.Read(m, now, q) })
+	srv.replica.Exclusive(func(m *fsm.View) { r = question.Read(m, now, q) })
 	return r
 }
 
@@ -103,5 +103,5 @@ func (a *agent) inquire(ctx context.Context, q question.Question) (question.Answ
 	if err != nil {
 		return question.Answer{}, err
 	}
-	return a.bulk.answer(ctx, question.Read(m, now, q))
+	return a.bulk.answer(ctx, question.Read(&m.View, now, q))
 }

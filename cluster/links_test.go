@@ -187,7 +187,7 @@ func TestSilentAgentVouchesForNobody(t *testing.T) {
 		stopped.Failover = schema.Millis(failover.Milliseconds())
 		s.mustAcquire(lead, stopped, schema.Granted, func(schema.Event) {})
 		isOverdue := func() (overdue bool) {
-			lead.server.replica.View(func(m *fsm.Machine) { overdue = m.Hold(1).Contact > schema.ContactLate })
+			lead.server.replica.View(func(m *fsm.View) { overdue = m.Hold(1).Contact > schema.ContactLate })
 			return overdue
 		}
 		<-a.hangs
@@ -297,7 +297,7 @@ func FuzzPeerFrames(f *testing.F) {
 		n.life.Stop(ErrClosed)
 		n.life.Wait()
 		var c schema.Counts
-		if n.server.replica.View(func(m *fsm.Machine) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
+		if n.server.replica.View(func(m *fsm.View) { c = m.Counts() }); c.Holds+c.Waits+c.Nodes > 0 {
 			t.Errorf("the table has %+v, want it empty", c)
 		}
 	})

@@ -467,7 +467,7 @@ func (u pidReuseTest) wantOwner(lock, owner string) {
 }
 
 func (n *Node) lastFence() (f schema.Fence) {
-	n.server.replica.View(func(m *fsm.Machine) { f = m.Counts().Fence })
+	n.server.replica.View(func(m *fsm.View) { f = m.Counts().Fence })
 	return f
 }
 

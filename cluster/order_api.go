@@ -136,7 +136,7 @@ func (srv *server) follow(ctx context.Context, q orderQuery) (*api.OrderInfo, er
 		var away map[schema.Incarnation]bool
 		var now schema.Millis
 		forgotten := false
-		srv.replica.View(func(m *fsm.Machine) {
+		srv.replica.View(func(m *fsm.View) {
 			o, away, now = m.Order(schema.OrderID(q.ID)), view.NodesAway(m), m.Now()
 			forgotten = o == nil && uint64(m.Counts().Order) >= q.ID
 		})
@@ -233,7 +233,7 @@ func (rt *router) absentServers(ctx context.Context) (names []string, err error)
 // as disconnected: it has never connected, or was disconnected for too long.
 func (lead *leaderTerm) absent() (list []string) {
 	here := make(map[string]bool)
-	lead.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.View) {
 		for _, node := range m.Nodes() {
 			here[node.Name] = !node.Away // the latest incarnation of a name comes last
 		}

@@ -51,7 +51,7 @@ func (lead *leaderTerm) orderStates(ctx context.Context, list []orders.Word) err
 		return err
 	}
 	lead.askers.Asked(list)
-	lead.replica.View(func(m *fsm.Machine) {
+	lead.replica.View(func(m *fsm.View) {
 		for i, w := range list {
 			list[i].State = schema.OrderClosed
 			if o := m.Order(w.Order); o != nil {
@@ -68,7 +68,7 @@ func (lead *leaderTerm) orderStates(ctx context.Context, list []orders.Word) err
 // Earlier messages may have been lost with a connection or a leader.
 func (lead *leaderTerm) resendOrders() {
 	var open []*schema.Order
-	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
+	lead.replica.View(func(m *fsm.View) { open, _ = m.Orders() })
 	own := lead.server.pending.Incarnation()
 	for _, o := range open {
 		kind, waits := orders.Pending(o.State)
@@ -89,7 +89,7 @@ func (lead *leaderTerm) resendOrders() {
 // Config.OrderGrace.
 func (lead *leaderTerm) endSilentOrders(ctx context.Context) {
 	var open []*schema.Order
-	lead.replica.View(func(m *fsm.Machine) { open, _ = m.Orders() })
+	lead.replica.View(func(m *fsm.View) { open, _ = m.Orders() })
 	for _, c := range lead.askers.Silent(open, 2*lead.cfg.OrderGrace) {
 		lead.log.Warn("a node no longer asks for the state of its order: ending the order", "order", c.Order, "node", c.By)
 		if _, err := lead.Do(ctx, c); err != nil {

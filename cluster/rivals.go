@@ -64,7 +64,7 @@ func (srv *server) yieldToSuccessor() {
 func (srv *server) watchPredecessor() {
 	for ; srv.life.Context().Err() == nil; _ = ctxtime.Sleep(srv.life.Context(), peerwire.PingInterval/4) {
 		var settling bool
-		srv.replica.View(func(m *fsm.Machine) { settling = m.Settled() != 0 })
+		srv.replica.View(func(m *fsm.View) { settling = m.Settled() != 0 })
 		if !settling {
 			return
 		}
@@ -139,7 +139,7 @@ func (srv *server) settleForFormer(lead *leaderTerm) {
 		return
 	}
 	var may bool
-	srv.replica.View(func(m *fsm.Machine) { may = m.MaySettle() })
+	srv.replica.View(func(m *fsm.View) { may = m.MaySettle() })
 	if may && len(srv.formerNodes()) > 0 {
 		lead.Enqueue(schema.Proposal{Command: schema.Settle{}}, func(schema.Result, error) {}) // after an error, watchFormer tries again
 	}
@@ -149,7 +149,7 @@ func (srv *server) settleForFormer(lead *leaderTerm) {
 func (srv *server) watchFormer() {
 	srv.settleForFormer(srv.router.leading.Load())
 	var settling bool
-	srv.replica.View(func(m *fsm.Machine) { settling = m.Settled() != 0 })
+	srv.replica.View(func(m *fsm.View) { settling = m.Settled() != 0 })
 	if settling && !srv.callers.reported && !datadir.IsSuccessor(srv.self.clusterID()) {
 		srv.callers.reported = true
 		srv.log.Warn("nodes or jobs of a former cluster have called this new one, which does not know their locks, so it grants nothing for a minute: end those jobs, or use lockctl pause to hold back grants for longer", "nodes", len(srv.formerNodes()))
@@ -215,7 +215,7 @@ func (srv *server) isUnused(ctx context.Context) (unused bool) {
 	if err != nil {
 		return false
 	}
-	srv.replica.View(func(m *fsm.Machine) {
+	srv.replica.View(func(m *fsm.View) {
 		c := m.Counts()
 		unused = c.Holds == 0 && uint64(c.Fence) <= c.Floor
 	})

@@ -216,7 +216,7 @@ func (c *chaos) describe(r *simRequest) string {
 	defer c.mu.Unlock()
 	for id, n := range c.alive {
 		if n.server != nil {
-			n.server.replica.View(func(m *fsm.Machine) {
+			n.server.replica.View(func(m *fsm.View) {
 				h, w := m.Claim(claim.Ask)
 				s += fmt.Sprintf("; %s: holds %v, waits %v;", id, h != nil, w != nil)
 				for _, name := range r.a.Locks {
@@ -362,7 +362,7 @@ func (c *chaos) settle() {
 		if n.server == nil {
 			continue
 		}
-		n.server.replica.View(func(m *fsm.Machine) {
+		n.server.replica.WithMachine(func(m *fsm.Machine) {
 			if err := m.Check(); err != nil {
 				c.check.fail("%s: %v", id, err)
 			}

@@ -347,7 +347,7 @@ func TestAnIdleNodeThatWasGivenUpJoinsAgain(t *testing.T) {
 			}
 			time.Sleep(5 * time.Second)
 			found := false
-			leader.server.replica.View(func(m *fsm.Machine) {
+			leader.server.replica.View(func(m *fsm.View) {
 				for _, node := range m.Nodes() {
 					found = found || node.Incarnation == n.pending.Incarnation()
 				}

@@ -153,7 +153,7 @@ func (s *sim) converge() {
 		clear(digests)
 		for _, n := range s.nodes {
 			if n.server != nil {
-				n.server.replica.View(func(m *fsm.Machine) { digests[m.Digest()] = true })
+				n.server.replica.View(func(m *fsm.View) { digests[m.Digest()] = true })
 			}
 		}
 		if len(digests) == 1 {

@@ -87,7 +87,7 @@ func TestSimulatedShortLivedAgentsLeaveNothing(t *testing.T) {
 		for _, h := range lasting[:2] {
 			ps := h.server.peers
 			sizes := []int{len(ps.List()), len(ps.Links()), len(ps.CorrectAgents(nil))}
-			h.server.replica.View(func(m *fsm.Machine) { sizes = append(sizes, len(m.Nodes())) })
+			h.server.replica.View(func(m *fsm.View) { sizes = append(sizes, len(m.Nodes())) })
 			if slices.Max(sizes) > len(lasting) {
 				t.Errorf("%s still remembers %v nodes", h.Name(), sizes)
 			}

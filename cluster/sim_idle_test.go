@@ -85,7 +85,7 @@ func simAgent(cfg *Config) {
 
 // knows reports whether this server's table has an incarnation.
 func (n *Node) knows(inc schema.Incarnation) (known bool) {
-	n.server.replica.View(func(m *fsm.Machine) {
+	n.server.replica.View(func(m *fsm.View) {
 		known = slices.ContainsFunc(m.Nodes(), func(node schema.Node) bool { return node.Incarnation == inc })
 	})
 	return known

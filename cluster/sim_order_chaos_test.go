@@ -301,7 +301,7 @@ func (c *orderChaos) settle() {
 		c.t.Error(err)
 	}
 	time.Sleep(2 * time.Second)
-	leader.server.replica.View(func(m *fsm.Machine) {
+	leader.server.replica.WithMachine(func(m *fsm.Machine) {
 		if err := m.Check(); err != nil {
 			c.t.Error(err)
 		}

@@ -169,7 +169,7 @@ func TestOrderForAllNodesNeedsEveryNode(t *testing.T) {
 		s.until("the server to be disconnected", func() bool { return len(leader.connectedNames()) == 3 })
 		refused()
 		s.until("the table to drop the server", func() (gone bool) {
-			leader.server.replica.View(func(m *fsm.Machine) { gone = len(m.Nodes()) == 3 })
+			leader.server.replica.View(func(m *fsm.View) { gone = len(m.Nodes()) == 3 })
 			return gone
 		})
 		refused()

@@ -73,7 +73,7 @@ func (s *orderSim) joined() {
 			here[n.pending.Incarnation()] = true
 		}
 		found := 0
-		s.leader().server.replica.View(func(m *fsm.Machine) {
+		s.leader().server.replica.View(func(m *fsm.View) {
 			for _, node := range m.Nodes() {
 				switch {
 				case here[node.Incarnation] && !node.Away:

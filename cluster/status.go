@@ -85,7 +85,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 		_, s.Outdated = srv.sharedFormat()
 	}
 	s.Term, s.Commit, s.Applied = srv.raft.CurrentTerm(), srv.raft.CommitIndex(), srv.raft.AppliedIndex()
-	srv.replica.View(func(m *fsm.Machine) {
+	srv.replica.View(func(m *fsm.View) {
 		c := m.Counts()
 		s.Counts = &api.TableCounts{
 			Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Nodes: c.Nodes,
@@ -120,7 +120,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 		f.Bootstrap = cmp.Or(waiting, "no leader has added this server yet")
 	}
 	now := srv.replica.Now()
-	srv.replica.View(func(m *fsm.Machine) { f.Table = health.TableOf(m, now) })
+	srv.replica.View(func(m *fsm.View) { f.Table = health.TableOf(m, now) })
 	f.Holds = health.HoldsOf(srv.replica.View, now)
 }
 

@@ -26,7 +26,7 @@ func (m *View) hasWaiters(h *schema.Hold) bool {
 //
 // It leaves out the limited and the unproven holds. These never need a person, and a table may
 // consist of them. It counts the unproven holds that have no [schema.Hosts.Doubt]. If holds end meanwhile, that count is approximate.
-func ReviewTroubles(view func(func(*Machine)), now schema.Millis) (found []schema.Finding, unproven int) {
+func ReviewTroubles(view func(func(*View)), now schema.Millis) (found []schema.Finding, unproven int) {
 	found = review(view, now, func(h *schema.Hold, s schema.Standing, hosts schema.Hosts) bool {
 		if s == schema.StandingUnproven && hosts.Doubt(h) == nil {
 			unproven++
@@ -38,10 +38,10 @@ func ReviewTroubles(view func(func(*Machine)), now schema.Millis) (found []schem
 
 // inPieces calls read for each row of a list, and view once for each short piece of the rows. It misses no claim that lasts
 // through the call, but may read one twice. After each piece, it calls between, which delays no grant.
-func inPieces(view func(func(*Machine)), rows func(*Machine) int, read func(m *Machine, row int32), between func()) {
+func inPieces(view func(func(*View)), rows func(*View) int, read func(m *View, row int32), between func()) {
 	left := math.MaxInt
 	// The end of a claim moves the last row into its place. So rows only move down, and the reading goes the same way.
-	readPiece := func(m *Machine) {
+	readPiece := func(m *View) {
 		end := min(left, rows(m))
 		left = max(0, end-reviewPiece)
 		for row := left; row < end; row++ {
@@ -54,18 +54,18 @@ func inPieces(view func(func(*Machine)), rows func(*Machine) int, read func(m *M
 	}
 }
 
-func (m *Machine) holdRows() int { return len(m.holds.claims) }
+func (m *View) holdRows() int { return len(m.holds.claims) }
 
-func (m *Machine) waitRows() int { return len(m.waits.claims) }
+func (m *View) waitRows() int { return len(m.waits.claims) }
 
 // review returns the holds that are not well, and that lists accepts.
-func review(view func(func(*Machine)), now schema.Millis, lists func(*schema.Hold, schema.Standing, schema.Hosts) bool) (found []schema.Finding) {
+func review(view func(func(*View)), now schema.Millis, lists func(*schema.Hold, schema.Standing, schema.Hosts) bool) (found []schema.Finding) {
 	var hosts schema.Hosts
-	view(func(m *Machine) { hosts = m.records })
+	view(func(m *View) { hosts = m.records })
 	// Most hosts are watched, and a search among the others is faster.
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(r *schema.Host) bool { return r.State.Watches() })
 	piece := make([]schema.Finding, 0, reviewPiece)
-	inPieces(view, (*Machine).holdRows, func(m *Machine, row int32) {
+	inPieces(view, (*View).holdRows, func(m *View, row int32) {
 		h := m.holds.at(row)
 		s := h.Standing(hosts, max(now, m.now))
 		isListed := !s.Well() && lists(h, s, hosts)

@@ -11,7 +11,7 @@ func TestReviewTroublesNeedsNoMemoryForHoldsWithoutAWatcher(t *testing.T) {
 		m := tableToReview(n, func(int) bool { return true })
 		apply(m, schema.Acquire{Owner: "bob", Locks: []string{"limited"}, Limit: 600_000})
 		return testing.AllocsPerRun(5, func() {
-			found, unproven := ReviewTroubles(func(f func(*Machine)) { f(m) }, 0)
+			found, unproven := ReviewTroubles(func(f func(*View)) { f(&m.View) }, 0)
 			if len(found) != 0 || unproven != n {
 				t.Errorf("got %d findings and %d unproven holds, want 0 and %d", len(found), unproven, n)
 			}

@@ -86,7 +86,7 @@ func (m *View) hasRoomAfterOwnJob(a *schema.Acquire, name string) bool {
 
 // ServiceLocks returns the locks that named jobs hold or stand by for. Those with standbys come first, and then those
 // with the oldest holds. It calls view as [ReviewTroubles] does.
-func ServiceLocks(view func(func(*Machine))) []string {
+func ServiceLocks(view func(func(*View))) []string {
 	type use struct {
 		lock  string
 		fence schema.Fence // 0 for a standby
@@ -107,12 +107,12 @@ func ServiceLocks(view func(func(*Machine))) []string {
 		piece = piece[:0]
 	}
 	// The waiters come first, so a standby that takes over meanwhile is in at least one of the lists.
-	inPieces(view, (*Machine).waitRows, func(m *Machine, row int32) {
+	inPieces(view, (*View).waitRows, func(m *View, row int32) {
 		if a := &m.waits.at(row).Request; a.Standby && a.Call.Name != "" {
 			note(a.Locks, 0)
 		}
 	}, merge)
-	inPieces(view, (*Machine).holdRows, func(m *Machine, row int32) {
+	inPieces(view, (*View).holdRows, func(m *View, row int32) {
 		if h := m.holds.at(row); h.Call.Name != "" {
 			note(h.Locks, h.Fence)
 		}

@@ -216,7 +216,7 @@ func tableToReview(n int, loose func(i int) bool) *Machine {
 }
 
 // reviewAll returns all holds that are not well.
-func reviewAll(view func(func(*Machine)), now schema.Millis) []schema.Finding {
+func reviewAll(view func(func(*View)), now schema.Millis) []schema.Finding {
 	return review(view, now, func(*schema.Hold, schema.Standing, schema.Hosts) bool { return true })
 }
 
@@ -224,8 +224,8 @@ func TestReviewReadsShortPieces(t *testing.T) {
 	const n = 10 * reviewPiece
 	m := tableToReview(n, func(int) bool { return true })
 	pieces := 0
-	found := reviewAll(func(f func(*Machine)) {
-		f(m)
+	found := reviewAll(func(f func(*View)) {
+		f(&m.View)
 		// The next hold becomes watched. The review still finds it if it has read beyond its piece.
 		c := m.holds.claims[max(0, n-pieces*reviewPiece-1)]
 		h := *c.hold
@@ -252,8 +252,8 @@ func TestReviewMissesNoHoldWhileOthersComeAndGo(t *testing.T) {
 	}
 	slices.Sort(want)
 	var got []schema.Fence
-	for _, f := range reviewAll(func(f func(*Machine)) {
-		f(m)
+	for _, f := range reviewAll(func(f func(*View)) {
+		f(&m.View)
 		for _, h := range others[:100] {
 			apply(m, schema.Release{Fence: h.Fence})
 		}
@@ -278,9 +278,9 @@ func BenchmarkReview(b *testing.B) {
 			var held time.Duration
 			pieces := 0
 			for b.Loop() {
-				reviewAll(func(f func(*Machine)) {
+				reviewAll(func(f func(*View)) {
 					began := time.Now()
-					f(m)
+					f(&m.View)
 					held, pieces = held+time.Since(began), pieces+1
 				}, 0)
 			}

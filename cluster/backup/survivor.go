@@ -152,7 +152,7 @@ func (s *Survivor) replay(stores *raftstore.Stores, before uint64) (servers raft
 	if s.Index == 0 {
 		return servers, errors.New("the log is empty: use another server, or a backup")
 	}
-	r.View(func(m *fsm.Machine) { s.Table = m })
+	r.WithMachine(func(m *fsm.Machine) { s.Table = m })
 	return servers, nil
 }
 

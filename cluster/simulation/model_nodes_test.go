@@ -47,7 +47,7 @@ func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 			Gossips:     func(g simhooks.Gossip) { n.gossip = g },
 			Opened: func(s simhooks.Server) {
 				n.Server = s
-				s.Replica.Exclusive(func(*fsm.Machine) { s.Replica.History = judgedHistory{s.Replica.History, h.fates} })
+				s.Replica.Exclusive(func(*fsm.View) { s.Replica.History = judgedHistory{s.Replica.History, h.fates} })
 			},
 		},
 	}

@@ -37,7 +37,7 @@ func newControl(t *testing.T, c Config, log hclog.Logger) (*Control, *table) {
 			m.beforeSubmit()
 			return m.apply(c), nil
 		},
-		Holds: func(_ context.Context, q HoldQuery) ([]Hold, error) { return q.Answer(m.Machine, m.Now()), nil },
+		Holds: func(_ context.Context, q HoldQuery) ([]Hold, error) { return q.Answer(&m.Machine.View, m.Now()), nil },
 		Token: func(context.Context, TokenQuery) (bool, error) { return false, nil },
 	}, log)
 	if err != nil {

@@ -44,7 +44,7 @@ type Hold struct {
 func (h Hold) userName() string { return transport.FromUTF8(cmp.Or(h.User, UserOf(h.Owner))) }
 
 // Answer looks the query up in a table.
-func (q HoldQuery) Answer(m *fsm.Machine, now schema.Millis) (answer []Hold) {
+func (q HoldQuery) Answer(m *fsm.View, now schema.Millis) (answer []Hold) {
 	if q.Owner != "" {
 		return q.claimsOfOwner(m)
 	}
@@ -67,7 +67,7 @@ func (q HoldQuery) Answer(m *fsm.Machine, now schema.Millis) (answer []Hold) {
 	return answer
 }
 
-func (q HoldQuery) claimsOfOwner(m *fsm.Machine) (answer []Hold) {
+func (q HoldQuery) claimsOfOwner(m *fsm.View) (answer []Hold) {
 	holds, waits := m.ClaimsOfOwner(transport.FromUTF8(q.Owner), transport.ListFromUTF8(q.Locks))
 	for _, h := range holds {
 		answer = append(answer, describeHold(h, m.Hosts()))

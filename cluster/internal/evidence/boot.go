@@ -60,7 +60,7 @@ type Roster []hosts.Node
 func (nodes Roster) apply(s *step) {
 	s.nodes = slices.DeleteFunc(nodes, func(n hosts.Node) bool { return n.Place.Boot == "" || n.Record().Validate() != nil })
 	var tallies []schema.Tally
-	s.View(func(m *fsm.Machine) { tallies = s.awakeTallies(m) })
+	s.View(func(m *fsm.View) { tallies = s.awakeTallies(m) })
 	s.lastRoster = s.now
 	records, connected := s.describeNodes()
 	before := s.listed

@@ -103,7 +103,7 @@ func TestManyUnwatchedHoldsTakeTurnsAndStayCounted(t *testing.T) {
 		b := new(boot)
 		b.Tallies, b.Record.State = table.Origins(), schema.HostUnwatched
 		all := b.Tallies[0].Bound
-		chosen := memory.choose(table, []*boot{b})
+		chosen := memory.choose(&table.View, []*boot{b})
 		if left := b.Tallies[0].Bound; left+len(chosen) != all {
 			t.Fatalf("of %d unwatched holds, %d are chosen and %d stay counted", all, len(chosen), left)
 		}

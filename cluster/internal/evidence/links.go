@@ -47,7 +47,7 @@ type tableNode struct {
 func (e Links) apply(s *step) {
 	var nodes []schema.Node
 	waits := make(map[schema.Incarnation]bool)
-	s.View(func(m *fsm.Machine) {
+	s.View(func(m *fsm.View) {
 		nodes = m.Nodes()
 		s.links.follow(m, nodes, s.now)
 		for _, node := range nodes {
@@ -100,7 +100,7 @@ func (s *step) graceOf(hasWaiters bool) time.Duration {
 }
 
 // follow brings l.nodes in line with the table's nodes.
-func (l *links) follow(m *fsm.Machine, nodes []schema.Node, now time.Time) {
+func (l *links) follow(m *fsm.View, nodes []schema.Node, now time.Time) {
 	first := l.nodes == nil
 	var needed map[schema.Incarnation]bool
 	if first {
@@ -118,7 +118,7 @@ func (l *links) follow(m *fsm.Machine, nodes []schema.Node, now time.Time) {
 
 // nodesInOrders returns the nodes that open orders need: those with a part, and the requester of an
 // attached order.
-func nodesInOrders(m *fsm.Machine) map[schema.Incarnation]bool {
+func nodesInOrders(m *fsm.View) map[schema.Incarnation]bool {
 	open, _ := m.Orders()
 	need := make(map[schema.Incarnation]bool)
 	for _, o := range open {

@@ -27,7 +27,7 @@ type Inquiry struct {
 // inquire begins an inquiry. For each origin, it takes up to limit attended holds, and as many others.
 func (s *step) inquire(boots []*boot, limit int) {
 	q := &Inquiry{subjects: boots, samples: make(map[*boot][]*schema.Hold), asked: s.now}
-	s.View(func(m *fsm.Machine) {
+	s.View(func(m *fsm.View) {
 		for _, b := range boots {
 			if b.connected {
 				continue
@@ -42,7 +42,7 @@ func (s *step) inquire(boots []*boot, limit int) {
 	s.out.Inquiry = q
 }
 
-func sample(m *fsm.Machine, u schema.Tally, limit int) (holds []*schema.Hold) {
+func sample(m *fsm.View, u schema.Tally, limit int) (holds []*schema.Hold) {
 	attended, others := min(u.Attended, limit), min(u.Holds-u.Attended, limit)
 	for h := range m.HoldsFrom(u.Origin) {
 		left := &others

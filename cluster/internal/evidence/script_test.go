@@ -120,7 +120,7 @@ func describe(c schema.Command) string {
 }
 
 func (s *scene) elect() {
-	view := func(f func(*fsm.Machine)) { f(s.table) }
+	view := func(f func(*fsm.View)) { f(&s.table.View) }
 	s.leader = New(Config{View: view, NodeGrace: 30 * time.Second, OrderGrace: 2 * time.Second, PowerOffAfter: 20 * time.Second}, s.now)
 	s.step(TermBegan{})
 	s.step(Links{Nodes: s.links})

@@ -146,7 +146,7 @@ func (ts *tables) apply(op operation) outcome {
 
 func (ts *tables) commands(op operation, m *fsm.Machine, propose func(schema.Command)) {
 	// The events of the search need none of a leader's memory, so each gets a new leader.
-	leader := New(Config{View: func(f func(*fsm.Machine)) { f(m) }, NodeGrace: time.Hour}, time.Time{})
+	leader := New(Config{View: func(f func(*fsm.View)) { f(&m.View) }, NodeGrace: time.Hour}, time.Time{})
 	step := func(e Event) {
 		for _, c := range leader.Step(time.Time{}, e).Commands {
 			propose(c)

@@ -91,7 +91,7 @@ func (s *step) wake(choose func(*sleeper) bool) (woken bool) {
 func (s *step) wakeAll() { s.wake(func(*sleeper) bool { return true }) }
 
 // awakeTallies wakes the boots that this round must look at, and returns the claims of all that do not sleep.
-func (s *step) awakeTallies(m *fsm.Machine) []schema.Tally {
+func (s *step) awakeTallies(m *fsm.View) []schema.Tally {
 	if len(s.asleep.list) == 0 {
 		return m.Origins()
 	}

@@ -59,7 +59,7 @@ func seenAlive(h *schema.Hold, nodes []liveness.Place) bool {
 }
 
 func (s *step) unrenewed() (holds []*schema.Hold) {
-	s.View(func(m *fsm.Machine) { holds = m.Unrenewed() })
+	s.View(func(m *fsm.View) { holds = m.Unrenewed() })
 	slices.SortFunc(holds, func(a, b *schema.Hold) int { return cmp.Compare(a.Fence, b.Fence) })
 	return holds
 }

@@ -113,7 +113,7 @@ type Table struct {
 }
 
 // TableOf extracts a Table from the state machine. The parameter now is the replicated time.
-func TableOf(m *fsm.Machine, now schema.Millis) Table {
+func TableOf(m *fsm.View, now schema.Millis) Table {
 	open, _ := m.Orders()
 	oldest, waited := m.LongestCountedWait(now)
 	return Table{

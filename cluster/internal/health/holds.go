@@ -19,8 +19,8 @@ type Holds struct {
 }
 
 // HoldsOf reviews a table, and delays no grant for long. The parameter now is the replicated time.
-func HoldsOf(table func(func(*fsm.Machine)), now schema.Millis) (h Holds) {
-	table(func(m *fsm.Machine) { h.Backdrop = view.Backdrop(m, now) })
+func HoldsOf(table func(func(*fsm.View)), now schema.Millis) (h Holds) {
+	table(func(m *fsm.View) { h.Backdrop = view.Backdrop(m, now) })
 	h.Findings, h.Unproven = fsm.ReviewTroubles(table, now)
 	return h
 }

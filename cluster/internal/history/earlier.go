@@ -40,7 +40,7 @@ func (r result) hasUserOf(other result) bool {
 
 // unjudgedUntil returns the Unix time up to which the table may lack the failures of runs, or else 0.
 func (r Reader) unjudgedUntil() (until int64) {
-	r.Table(func(m *fsm.Machine) {
+	r.Table(func(m *fsm.View) {
 		until = int64(m.HandoverTime())
 		if m.Format() < schema.FormatResults {
 			until = time.Now().Add(time.Minute).UnixMilli() // the leader's clock may be ahead
@@ -91,7 +91,7 @@ func (t *presentJobs) addEarlierFailures(d *api.Job, lock string, j *job, q *Job
 // It returns none if the table does not wait for them.
 func (r Reader) Handover(ctx context.Context) (commands []schema.Reopen, err error) {
 	var until int64
-	r.Table(func(m *fsm.Machine) { until = int64(m.HandoverTime()) })
+	r.Table(func(m *fsm.View) { until = int64(m.HandoverTime()) })
 	if until == 0 {
 		return nil, nil
 	}

@@ -123,7 +123,7 @@ func (s *server) pairs(n int) {
 }
 
 func (s *server) source() Source {
-	return Reader{Store: s.Store, Others: s.others, Table: func(f func(*fsm.Machine)) { f(s.m) }}.Page
+	return Reader{Store: s.Store, Others: s.others, Table: func(f func(*fsm.View)) { f(&s.m.View) }}.Page
 }
 
 // read asks for one page after the other, as lockctl does.

@@ -31,7 +31,7 @@ func (e *pageEnd) cut() {
 }
 
 // resultsOfPage returns the results of the first locks that fill a page. It is for a query that lists every lock with a result.
-func (q *JobQuery) resultsOfPage(m *fsm.Machine) (results []*jobs.Result) {
+func (q *JobQuery) resultsOfPage(m *fsm.View) (results []*jobs.Result) {
 	end := pageEnd{q: q}
 	wantsAll := len(q.User)+len(q.Job) == 0 && !q.Named
 	wanted := func(j *jobs.Result) bool { return q.wantsJob(j.User, j.Name) }

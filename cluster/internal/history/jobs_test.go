@@ -15,7 +15,7 @@ import (
 )
 
 func (s *server) indexReader() Reader {
-	return Reader{Store: s.Store, Others: s.others, Table: func(f func(*fsm.Machine)) { f(s.m) }}
+	return Reader{Store: s.Store, Others: s.others, Table: func(f func(*fsm.View)) { f(&s.m.View) }}
 }
 
 func command(user, lock string) schema.Acquire {

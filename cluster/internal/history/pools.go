@@ -16,9 +16,9 @@ type Pool struct {
 
 // StoredPools returns the pools with stored counts, sorted by name. view must call its argument with
 // the table. The queues are read from a snapshot, so that their length delays no grant.
-func StoredPools(view func(func(*fsm.Machine))) (pools []Pool) {
+func StoredPools(view func(func(*fsm.View))) (pools []Pool) {
 	var table *fsm.Snapshot
-	view(func(m *fsm.Machine) {
+	view(func(m *fsm.View) {
 		for _, stored := range m.Pools() {
 			used, count := m.Slots(stored.Lock)
 			pools = append(pools, Pool{stored.Lock, used, Present{Slots: count}})

@@ -22,9 +22,9 @@ type Reader struct {
 	Others []Source // [Store.Scan] of each
 
 	// Table calls f with the table. Nothing else may use the table meanwhile.
-	Table func(f func(*fsm.Machine))
+	Table func(f func(*fsm.View))
 	// View is like Table, but f only reads, and others may read meanwhile. If it is nil, Table serves.
-	View func(f func(*fsm.Machine))
+	View func(f func(*fsm.View))
 }
 
 // Page is the [Source] of the whole history.
@@ -69,7 +69,7 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 	var head Position
 	var last schema.Moment
 	var sites schema.Sites
-	r.Table(func(m *fsm.Machine) {
+	r.Table(func(m *fsm.View) {
 		sites = m.Sites()
 		if head, last = r.Store.head(); q.isForOneLock() {
 			holds, p.Present = m.Holders(string(q.Lock)), presentOf(m, string(q.Lock))
@@ -132,7 +132,7 @@ func (r Reader) running(ctx context.Context, q Query) (p Page, err error) {
 	return p, nil
 }
 
-func presentOf(m *fsm.Machine, lock string) (p Present) {
+func presentOf(m *fsm.View, lock string) (p Present) {
 	_, p.Slots = m.Slots(lock)
 	p.Stopped = explain.SlotRanges(view.Stopped(m.Pauses(), lock))
 	now := schema.Moment{Table: m.Now(), Unix: schema.Millis(time.Now().UnixMilli())}

@@ -149,11 +149,11 @@ func list(records schema.Hosts, tallies []schema.Tally, left Left) []api.Host {
 }
 
 // InDoubt describes the hosts that have silent or unwatched holds.
-func InDoubt(view func(func(*fsm.Machine))) []api.Host {
+func InDoubt(view func(func(*fsm.View))) []api.Host {
 	var records schema.Hosts
 	var tallies []schema.Tally
 	left := Left{}
-	view(func(m *fsm.Machine) {
+	view(func(m *fsm.View) {
 		if slices.ContainsFunc(m.Hosts(), func(r *schema.Host) bool { return r.State >= schema.HostUnwatched }) {
 			records = m.Hosts()
 			tallies = slices.DeleteFunc(m.Origins(), func(u schema.Tally) bool { return hasHungUp(m, u) })
@@ -172,7 +172,7 @@ func InDoubt(view func(func(*fsm.Machine))) []api.Host {
 
 // hasHungUp reports whether an origin is silent, and all its holds are about to end by a [schema.HangUp]. A host without
 // a node falls silent whenever its last program ends.
-func hasHungUp(m *fsm.Machine, u schema.Tally) bool {
+func hasHungUp(m *fsm.View, u schema.Tally) bool {
 	r := m.Hosts().Find(u.Origin)
 	if r == nil || r.State != schema.HostSilent || u.Bound > 0 {
 		return false

@@ -21,7 +21,7 @@ func TestSilentHostIsInDoubtUntilAllItsProgramsHaveHungUp(t *testing.T) {
 		do(ask, a)
 	}
 	do(schema.Ask{}, schema.NoteHosts{Set: []schema.Host{{Origin: process.Origin(), State: schema.HostSilent, Heard: 1}}})
-	view := func(f func(*fsm.Machine)) { f(m) }
+	view := func(f func(*fsm.View)) { f(&m.View) }
 	for lock, ask := range asks {
 		if len(InDoubt(view)) != 1 {
 			t.Fatalf("the host is not in doubt, although it has the lock %s", lock)

@@ -26,7 +26,7 @@ const maxPending = 256
 // Config is what a Watch needs from the leader.
 type Config struct {
 	Log  hclog.Logger
-	View func(func(*fsm.Machine))
+	View func(func(*fsm.View))
 	Step func(evidence.Event) evidence.Output
 	Do   func(context.Context, schema.Command) (schema.Result, error)
 	// Confirm returns nil if a quorum still follows this leader.
@@ -149,7 +149,7 @@ func (w *Watch) do(ctx context.Context, c schema.Command) error {
 // Spared returns those of the fences that must outlast the reported death of their process: see [evidence.DeathReported].
 func (w *Watch) Spared(ctx context.Context, fences []schema.Fence, byNode bool) []schema.Fence {
 	var holds []*schema.Hold
-	w.View(func(m *fsm.Machine) {
+	w.View(func(m *fsm.View) {
 		for _, f := range fences {
 			if h := m.Hold(f); h != nil && h.ID != (schema.RequestID{}) { // only a request with an id can have ties
 				holds = append(holds, h)
@@ -168,7 +168,7 @@ func (w *Watch) Spared(ctx context.Context, fences []schema.Fence, byNode bool) 
 }
 
 func (w *Watch) lastFence() (f schema.Fence) {
-	w.View(func(m *fsm.Machine) { f = m.Counts().Fence })
+	w.View(func(m *fsm.View) { f = m.Counts().Fence })
 	return f
 }
 
@@ -204,7 +204,7 @@ func (w *Watch) forget(ctx context.Context, e evidence.Forget) (ended evidence.F
 		return ended, out.Err
 	}
 	err = w.conclude(ctx, out)
-	w.View(func(m *fsm.Machine) {
+	w.View(func(m *fsm.View) {
 		ended.Now = m.Now()
 		for i, old := range ended.Holds {
 			h := *old

@@ -25,7 +25,7 @@ type Writes struct {
 func AwaitsSync(h *schema.Hold) bool { return h != nil && h.Facts().Writes.KeepLock() }
 
 // WritesOf lists those of the holds that await a sync.
-func WritesOf(m *fsm.Machine, fences []schema.Fence) (list []Writes) {
+func WritesOf(m *fsm.View, fences []schema.Fence) (list []Writes) {
 	for _, f := range fences {
 		h := m.Hold(f)
 		if !AwaitsSync(h) {

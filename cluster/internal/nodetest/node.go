@@ -206,7 +206,7 @@ func (n *Node) Table(context.Context, bool) (schema.Table, error) {
 // Inquire answers a question about the table.
 func (n *Node) Inquire(_ context.Context, q question.Question) (question.Answer, error) {
 	n.Mu.Lock()
-	r := question.Read(n.m, 0, q)
+	r := question.Read(&n.m.View, 0, q)
 	n.Mu.Unlock()
 	return r.Answer(), n.Failure()
 }
@@ -214,7 +214,7 @@ func (n *Node) Inquire(_ context.Context, q question.Question) (question.Answer,
 // LocksOn lists the holds and waiters of a host.
 func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {
 	n.Mu.Lock()
-	l := view.OfHost(n.m, 0, host)
+	l := view.OfHost(&n.m.View, 0, host)
 	n.Mu.Unlock()
 	return l, n.Failure()
 }
@@ -222,7 +222,7 @@ func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {
 // Why gives every holder the same command line.
 func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 	n.Mu.Lock()
-	l := view.LockOf(n.m, 0, lock, asker)
+	l := view.LockOf(&n.m.View, 0, lock, asker)
 	n.Mu.Unlock()
 	return l.Why(n.Started(), func(list []schema.Process) []string {
 		return slices.Repeat([]string{"job"}, len(list))
@@ -232,7 +232,7 @@ func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 // Holders describes all holds of a lock.
 func (n *Node) Holders(_ context.Context, lock string) (api.Why, error) {
 	n.Mu.Lock()
-	l := view.HoldersOf(n.m, 0, lock)
+	l := view.HoldersOf(&n.m.View, 0, lock)
 	n.Mu.Unlock()
 	return l.Why(n.Started(), view.NoCommands), n.Failure()
 }

@@ -25,7 +25,7 @@ func TestNodeThatMissedACancelDoesNotQueueAgain(t *testing.T) {
 	apply(schema.Ask{}, schema.Cancel{Tickets: []schema.Ticket{queued.Ticket}, By: "root"})
 
 	states := pt.pending.ClaimStates()
-	states[0].ReadFrom(m)
+	states[0].ReadFrom(&m.View)
 	pt.pending.Reconcile(states)
 	pt.wantSent("after the cancel")
 	pt.wantTold("after the cancel", "answer queued 0", "withdrawn 0")

@@ -34,7 +34,7 @@ func TestUndoAfterARejoinEndsOnlyAHoldThatNobodyUses(t *testing.T) {
 			pt.event(evNodeGone, pt.pending.node, 99)
 			pt.serve()
 			table := pt.pending.ClaimStates()
-			table[0].ReadFrom(pt.table)
+			table[0].ReadFrom(&pt.table.View)
 			pt.pending.Reconcile(table)
 			if !c.renewed {
 				t.Fatal("the node does not renew the hold")
@@ -76,7 +76,7 @@ func TestRepeatedRenewalReportsOnlyATrueLoss(t *testing.T) {
 				pt.event(evNodeGone, pt.pending.node, 99)
 				pt.serve()
 				table := pt.pending.ClaimStates()
-				table[0].ReadFrom(pt.table)
+				table[0].ReadFrom(&pt.table.View)
 				pt.pending.Reconcile(table)
 			} else {
 				pt.pending.Add(&Call{Command: attach, Claim: pt.pending.AttachedClaim(amy.Owner, 1, pt.notify), Finish: func(_ schema.Ask, res schema.Result) {
@@ -129,7 +129,7 @@ func TestRejoinedNodeLeavesAHoldThatHasMovedMeanwhile(t *testing.T) {
 	pt.event(evNodeGone, pt.pending.node, 99)
 	pt.serve()
 	table := pt.pending.ClaimStates()
-	table[0].ReadFrom(pt.table)
+	table[0].ReadFrom(&pt.table.View)
 	pt.pending.Reconcile(table)
 	fence := table[0].Fence
 	moved := schema.Ask{Node: pt.apply(schema.Proposal{Command: schema.NodeJoin{Name: "other", Nonce: [16]byte{9}}}).Node, Seq: 1}

@@ -70,7 +70,7 @@ func (c *Claim) state() ClaimState {
 }
 
 // ReadFrom sets Waiting, Warned, TakenOver and OnDisk from the table, and for a hold also Fence, Locks, Slots and Ending.
-func (s *ClaimState) ReadFrom(m *fsm.Machine) {
+func (s *ClaimState) ReadFrom(m *fsm.View) {
 	hold, wait := m.Claim(s.Ask)
 	latest, ok := m.LatestAsk(s.Known, s.Owner, s.ID, s.Locks)
 	s.TakenOver = ok && latest != s.Ask

@@ -177,7 +177,7 @@ func remotely(t *testing.T, m *table, q Question) Answer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := DecodeAnswer(Read(m.Machine, now, q).Answer().Encode())
+	a, err := DecodeAnswer(Read(&m.Machine.View, now, q).Answer().Encode())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 			for _, q.Sight = range sights {
 				want := fromWholeTable(whole, q)
 				answered[q.Topic] = answered[q.Topic] || len(want.Encode()) > 40
-				for way, got := range map[string]Answer{"own": Read(m.Machine, now, q).Answer(), "remote": remotely(t, m, q)} {
+				for way, got := range map[string]Answer{"own": Read(&m.Machine.View, now, q).Answer(), "remote": remotely(t, m, q)} {
 					for name, p := range got.Queues { // the longest wait depends on the wall clock
 						p.LongestWait = want.Queues[name].LongestWait
 						got.Queues[name] = p
@@ -230,7 +230,7 @@ func TestQuestionsOfALockOrAHostReadNoOtherClaims(t *testing.T) {
 	check := func(list ...Question) {
 		t.Helper()
 		for _, q := range list {
-			if Read(m.Machine, now, q).IsBulk() {
+			if Read(&m.Machine.View, now, q).IsBulk() {
 				t.Errorf("%s goes through the claims of others", q.Encode())
 			}
 		}
@@ -249,7 +249,7 @@ func TestOnlyAListOfMuchOfTheTableIsLeftToTheAgent(t *testing.T) {
 	if got := remotely(t, m, most); !got.AskForTable {
 		t.Errorf("an agent gets %d holds, want it to fetch the shorter snapshot", len(got.Locks.Holds))
 	}
-	if got := Read(m.Machine, now, most).Answer(); len(got.Locks.Holds) != 2*few {
+	if got := Read(&m.Machine.View, now, most).Answer(); len(got.Locks.Holds) != 2*few {
 		t.Errorf("the server's own caller gets %d holds, want %d", len(got.Locks.Holds), 2*few)
 	}
 	if got := remotely(t, m, Question{Topic: Locks, Prefix: "c/2"}); len(got.Locks.Holds) != 111 {
@@ -261,14 +261,14 @@ func FuzzDecode(f *testing.F) {
 	m := newTable(f, 1)
 	for _, q := range questions()[:12] {
 		f.Add(q.Encode())
-		f.Add(Read(m.Machine, now, q).Answer().Encode())
+		f.Add(Read(&m.Machine.View, now, q).Answer().Encode())
 	}
 	f.Add([]byte(`{"Topic":"effect","Pause":{"Scope":200}}`))
 	f.Add([]byte(`{"Topic":"effect","Pause":{"Scope":3,"Name":"a/pool-0"},"Slots":[9,1,1]}`))
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		_, _ = DecodeAnswer(b)
 		if q, err := Decode(b); err == nil {
-			Read(m.Machine, now, q).Answer().Encode()
+			Read(&m.Machine.View, now, q).Answer().Encode()
 		}
 	})
 }

@@ -18,7 +18,7 @@ const (
 // Reading has all that an answer needs of the table at one moment.
 type Reading struct {
 	q       Question
-	m       *fsm.Machine // nil after Read has returned
+	m       *fsm.View // nil after Read has returned
 	now     schema.Millis
 	outline *fsm.Outline
 	table   schema.Table // without claims, and with only what q.Sight allows
@@ -29,7 +29,7 @@ type Reading struct {
 }
 
 // Read does the work for which the table must stand still. It may take a snapshot. now is the table's present time.
-func Read(m *fsm.Machine, now schema.Millis, q Question) *Reading {
+func Read(m *fsm.View, now schema.Millis, q Question) *Reading {
 	counts := m.Counts()
 	r := &Reading{q: q, m: m, now: max(now, m.Now()), outline: m.Outline(), total: counts.Holds + counts.Waits}
 	r.table = q.Sight.Visible(r.outline.Table(r.now, nil, nil))

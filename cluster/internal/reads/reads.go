@@ -57,7 +57,7 @@ func New(owner Owner, table *replica.Replica, past *history.Store, hosts *pace.G
 }
 
 // View calls f with a table that contains everything that was committed before the call.
-func (rd *Reader) View(ctx context.Context, f func(*fsm.Machine)) error {
+func (rd *Reader) View(ctx context.Context, f func(*fsm.View)) error {
 	if _, err := rd.owner.CatchUp(ctx); err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (rd *Reader) View(ctx context.Context, f func(*fsm.Machine)) error {
 // Status reports whether owner holds one of the locks. If not, the result names the owner of the first busy lock.
 func (rd *Reader) Status(ctx context.Context, owner string, locks []string) (schema.Result, error) {
 	var res schema.Result
-	err := rd.View(ctx, func(m *fsm.Machine) {
+	err := rd.View(ctx, func(m *fsm.View) {
 		res = m.Status(owner, locks)
 		if res.Code == schema.Granted {
 			res.Ending = m.Hold(res.Fence).Ending
@@ -104,7 +104,7 @@ func (rd *Reader) LocksOn(ctx context.Context, host string) (api.Locks, error) {
 	}
 	var l api.Locks
 	err = rd.hosts.Do(ctx, func() {
-		rd.replica.View(func(m *fsm.Machine) { l = view.OfHost(m, r.Now, host) })
+		rd.replica.View(func(m *fsm.View) { l = view.OfHost(m, r.Now, host) })
 	})
 	return l, err
 }
@@ -116,7 +116,7 @@ func (rd *Reader) HoldersOf(ctx context.Context, lock string) (api.Why, error) {
 		return api.Why{}, err
 	}
 	var l *view.Lock
-	rd.replica.View(func(m *fsm.Machine) { l = view.HoldersOf(m, r.Now, lock) })
+	rd.replica.View(func(m *fsm.View) { l = view.HoldersOf(m, r.Now, lock) })
 	return l.Why(time.Now(), view.NoCommands), nil
 }
 
@@ -127,7 +127,7 @@ func (rd *Reader) Obstacles(ctx context.Context, concerns []view.Concern) ([][]v
 		return nil, err
 	}
 	var found [][]view.Obstacle
-	rd.replica.View(func(m *fsm.Machine) { found = view.Obstacles(m, r.Now, concerns) })
+	rd.replica.View(func(m *fsm.View) { found = view.Obstacles(m, r.Now, concerns) })
 	return found, nil
 }
 
@@ -141,7 +141,7 @@ func (rd *Reader) Ended(ctx context.Context, f schema.Fence) (schema.Cause, erro
 
 // ReadClaimStates fills in what the table says about the requests in list.
 func (rd *Reader) ReadClaimStates(ctx context.Context, list []pending.ClaimState) error {
-	return rd.View(ctx, func(m *fsm.Machine) { FillClaimStates(m, list) })
+	return rd.View(ctx, func(m *fsm.View) { FillClaimStates(m, list) })
 }
 
 // Why describes one lock, with the command lines of its holders.
@@ -151,7 +151,7 @@ func (rd *Reader) Why(ctx context.Context, lock, asker string) (api.Why, error) 
 		return api.Why{}, err
 	}
 	var l *view.Lock
-	rd.replica.View(func(m *fsm.Machine) { l = view.LockOf(m, r.Now, lock, asker) })
+	rd.replica.View(func(m *fsm.View) { l = view.LockOf(m, r.Now, lock, asker) })
 	return l.Why(time.Now(), func(list []schema.Process) []string { return rd.owner.CommandLines(ctx, list) }), nil
 }
 
@@ -161,7 +161,7 @@ func (rd *Reader) Holds(ctx context.Context, q access.HoldQuery) (list []access.
 	if err != nil {
 		return nil, err
 	}
-	rd.replica.View(func(m *fsm.Machine) { list = q.Answer(m, r.Now) })
+	rd.replica.View(func(m *fsm.View) { list = q.Answer(m, r.Now) })
 	return list, nil
 }
 
@@ -178,7 +178,7 @@ func (rd *Reader) Owned(ctx context.Context, p liveness.Place) ([]liveness.Hold,
 func (rd *Reader) OwnedNow(p liveness.Place) []liveness.Hold {
 	var holds []*schema.Hold
 	var waits []*schema.Wait
-	rd.replica.View(func(m *fsm.Machine) { holds, waits = m.From(m.FindOrigins(p.Covers())) })
+	rd.replica.View(func(m *fsm.View) { holds, waits = m.From(m.FindOrigins(p.Covers())) })
 	return liveness.HeldBy(p, holds, waits)
 }
 
@@ -191,7 +191,7 @@ func (rd *Reader) ListOrders(ctx context.Context, all bool) ([]api.OrderInfo, er
 	if err != nil {
 		return nil, err
 	}
-	rd.replica.View(func(m *fsm.Machine) {
+	rd.replica.View(func(m *fsm.View) {
 		open, closed = m.Orders()
 		away = view.NodesAway(m)
 	})
@@ -211,7 +211,7 @@ func (rd *Reader) ReadService(ctx context.Context, q view.ServiceQuery) (s api.S
 	if err != nil {
 		return s, err
 	}
-	rd.replica.View(func(m *fsm.Machine) { s, err = view.Service(m, r.Now, q) })
+	rd.replica.View(func(m *fsm.View) { s, err = view.Service(m, r.Now, q) })
 	return s, err
 }
 
@@ -243,7 +243,7 @@ func (rd *Reader) ListJobs(ctx context.Context, q history.JobQuery) (api.Jobs, e
 }
 
 // FillClaimStates is ReadClaimStates for a table that is up to date.
-func FillClaimStates(m *fsm.Machine, list []pending.ClaimState) {
+func FillClaimStates(m *fsm.View, list []pending.ClaimState) {
 	for i := range list {
 		list[i].ReadFrom(m)
 	}

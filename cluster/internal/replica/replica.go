@@ -229,14 +229,21 @@ func (r *Replica) Restore(rc io.ReadCloser) error {
 
 // View runs f on this server's copy of the table, which may be behind the leader's. f must be
 // quick: Apply waits.
-func (r *Replica) View(f func(*fsm.Machine)) {
+func (r *Replica) View(f func(*fsm.View)) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	f(r.machine)
+	f(&r.machine.View)
 }
 
 // Exclusive is like View, but f may take a snapshot.
-func (r *Replica) Exclusive(f func(*fsm.Machine)) {
+func (r *Replica) Exclusive(f func(*fsm.View)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f(&r.machine.View)
+}
+
+// WithMachine is like Exclusive, for a caller that checks the table, or takes it from a replica that has stopped.
+func (r *Replica) WithMachine(f func(*fsm.Machine)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f(r.machine)

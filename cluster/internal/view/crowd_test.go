@@ -224,7 +224,7 @@ func TestHostIsListedAsInTheWholeTable(t *testing.T) {
 		c.ask(want("cpu", "job1"))
 		table := c.Snapshot().Table(c.Now())
 		for _, host := range []string{"mine", "other"} {
-			got, want := OfHost(c.Machine, 0, host), OnHost(table, host)
+			got, want := OfHost(&c.Machine.View, 0, host), OnHost(table, host)
 			if !reflect.DeepEqual(got, want) {
 				t.Errorf("%s: got %+v, want %+v", host, got, want)
 			}
@@ -267,7 +267,7 @@ func BenchmarkQueues(b *testing.B) {
 	request("boards/plain", c.boards)
 	request("boards/priority", c.boards, urgent)
 	run("host/reconnect", c.reconnect)
-	run("host/list", func() { OfHost(c.Machine, 0, "mine") })
+	run("host/list", func() { OfHost(&c.Machine.View, 0, "mine") })
 	run("roll-call", func() {
 		calls := c.runUntil(c.Now()+failover-1000, schema.EventRollCall)
 		if calls != c.QueueLen(c.boards[0]) {

@@ -7,7 +7,7 @@ import (
 )
 
 // Backdrop returns what [Finding] needs of the table. It has no holds and no waiters.
-func Backdrop(m *fsm.Machine, now schema.Millis) schema.Table {
+func Backdrop(m *fsm.View, now schema.Millis) schema.Table {
 	return schema.Table{Now: max(now, m.Now()), Hosts: m.Hosts(), Sites: m.Sites(), Clock: m.Clock()}
 }
 

@@ -21,7 +21,7 @@ func (c *crowd) killPod(boot string) *schema.Hold {
 func TestRestartedPodHearsOfItsPredecessor(t *testing.T) {
 	c := emptyCrowd(t, 0)
 	p := c.killPod("b").Process
-	got := Obstacles(c.Machine, c.Now(), []Concern{{Lock: "volume"}, {Host: p.Host, Boot: p.Boot}})[0]
+	got := Obstacles(&c.Machine.View, c.Now(), []Concern{{Lock: "volume"}, {Host: p.Host, Boot: p.Boot}})[0]
 	if len(got) != 1 || got[0].Writes.Gone == 0 {
 		t.Errorf("got %+v, want the killed job's hold", got)
 	}
@@ -31,7 +31,7 @@ func TestKilledPodOfAnotherHostHidesNoPredecessor(t *testing.T) {
 	c := emptyCrowd(t, 0)
 	c.killPod("a")
 	h := c.killPod("b")
-	got := Obstacles(c.Machine, c.Now(), []Concern{{Lock: "volume"}, {Host: h.Process.Host, Boot: h.Process.Boot}})[0]
+	got := Obstacles(&c.Machine.View, c.Now(), []Concern{{Lock: "volume"}, {Host: h.Process.Host, Boot: h.Process.Boot}})[0]
 	if len(got) != 2 || got[1].Fence != uint64(h.Fence) || got[1].Writes.Gone == 0 {
 		t.Errorf("got %+v, want the holds of both killed jobs", got)
 	}

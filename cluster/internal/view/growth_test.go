@@ -143,13 +143,13 @@ var works = []work{
 		c.do(schema.OrderReport{Order: c.Counts().Order, Node: c.node, State: schema.PartReady})
 		c.do(schema.OrderEnd{Order: c.Counts().Order, By: "root", Reason: schema.OrderThawed})
 	}},
-	{"the list of a host", "crowd", flat, func(c *crowd) { OfHost(c.Machine, 0, "mine"); c.OnHost("mine") }},
+	{"the list of a host", "crowd", flat, func(c *crowd) { OfHost(&c.Machine.View, 0, "mine"); c.OnHost("mine") }},
 	{"the news for waiters", "crowd", flat, func(c *crowd) {
 		c.do(schema.NoteHosts{Set: []schema.Host{{Origin: mine.Origin(), State: schema.HostSilent}}})
-		Obstacles(c.Machine, 0, []Concern{{Lock: "licence"}, {Lock: "dir", Host: mine.Host, PID: mine.PID}})
+		Obstacles(&c.Machine.View, 0, []Concern{{Lock: "licence"}, {Lock: "dir", Host: mine.Host, PID: mine.PID}})
 	}},
-	{"why", "crowd", flat, func(c *crowd) { LockOf(c.Machine, 0, "licence", "") }},
-	{"the holders of a lock", "crowd", flat, func(c *crowd) { HoldersOf(c.Machine, 0, "licence").Why(time.Now(), NoCommands) }},
+	{"why", "crowd", flat, func(c *crowd) { LockOf(&c.Machine.View, 0, "licence", "") }},
+	{"the holders of a lock", "crowd", flat, func(c *crowd) { HoldersOf(&c.Machine.View, 0, "licence").Why(time.Now(), NoCommands) }},
 	{"status, health and metrics", "crowd", flat, func(c *crowd) {
 		c.Status("me", c.boards)
 		c.Repeats(c.waiter.Request)
@@ -173,7 +173,7 @@ var works = []work{
 		c.do(schema.UnpauseSlots(slots))
 	}},
 	{"Pause a prefix", "crowd", linear, pauseOf(schema.ScopePrefix, "board")},
-	{"why for a user", "crowd", linear, func(c *crowd) { LockOf(c.Machine, 0, "licence", "_ann") }},
+	{"why for a user", "crowd", linear, func(c *crowd) { LockOf(&c.Machine.View, 0, "licence", "_ann") }},
 	{"a roll call", "crowd", linear, func(c *crowd) { c.runUntil(failover, schema.EventRollCall) }},
 	{"the list of locks and pools", "pools", linear, func(c *crowd) { c.list(); Pools(c.Snapshot().Table(0)) }},
 	{"a failover of many holders", "pools", linear, (*crowd).failOver},

@@ -7,13 +7,13 @@ import (
 )
 
 // OfHost is like [OnHost], but reads the machine's indexes instead of the claims of other hosts.
-func OfHost(m *fsm.Machine, now schema.Millis, host string) api.Locks {
+func OfHost(m *fsm.View, now schema.Millis, host string) api.Locks {
 	holds, waits := m.From(m.FindOrigins(func(o schema.Origin) bool { return m.Sites().Means(host, o) }))
 	return OfClaims(m, now, holds, waits)
 }
 
 // OfClaims describes some claims of a machine, and sorts the two lists. It takes the counts and places from indexes.
-func OfClaims(m *fsm.Machine, now schema.Millis, holds []*schema.Hold, waits []*schema.Wait) api.Locks {
+func OfClaims(m *fsm.View, now schema.Millis, holds []*schema.Hold, waits []*schema.Wait) api.Locks {
 	t := Backdrop(m, now)
 	t.Holds, t.Waits, t.Away, t.Deadlocks = holds, waits, map[schema.Ticket]bool{}, m.Deadlocks()
 	t.Sort()

@@ -22,7 +22,7 @@ func (l *Lock) idle() uint32 {
 }
 
 // noteKept finds the waiters for which the lock's idle slots are kept.
-func (l *Lock) noteKept(m *fsm.Machine) {
+func (l *Lock) noteKept(m *fsm.View) {
 	idle := l.idle()
 	for w := range m.Front(l.name) {
 		a := &w.Request
@@ -53,7 +53,7 @@ func (l *Lock) noteKept(m *fsm.Machine) {
 
 // noteHindrances finds out how the rules of pools hold back the listed waiters. One user's sweep can fill that list, so
 // it also looks at the first waiters of other users.
-func (l *Lock) noteHindrances(m *fsm.Machine) {
+func (l *Lock) noteHindrances(m *fsm.View) {
 	var used map[string]uint32
 	if l.perUser != 0 {
 		used = m.SlotsByUser(l.name)
@@ -75,7 +75,7 @@ func (l *Lock) noteHindrances(m *fsm.Machine) {
 }
 
 // noteHindrance returns api.Waiter.Hindrance, and notes the user or the room that it refers to. used has the slots of each user.
-func (l *Lock) noteHindrance(m *fsm.Machine, w *schema.Wait, used map[string]uint32) string {
+func (l *Lock) noteHindrance(m *fsm.View, w *schema.Wait, used map[string]uint32) string {
 	switch pool, keptFor := m.HeldByCap(w, l.name); {
 	case pool == l.name && keptFor == nil:
 		if user := transport.ToUTF8(w.Request.UserName()); !slices.Contains(l.atCap, user) {
@@ -93,7 +93,7 @@ func (l *Lock) noteHindrance(m *fsm.Machine, w *schema.Wait, used map[string]uin
 	return ""
 }
 
-func (l *Lock) noteRoom(m *fsm.Machine, first *schema.Wait, has uint32) {
+func (l *Lock) noteRoom(m *fsm.View, first *schema.Wait, has uint32) {
 	a := &first.Request
 	r := api.Room{
 		User: transport.ToUTF8(a.UserName()), Has: has, Needs: a.ShareOf(l.name).Take,

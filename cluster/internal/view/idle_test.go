@@ -32,7 +32,7 @@ func TestWhySaysForWhomIdleSlotsAreKept(t *testing.T) {
 		} {
 			m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}})
 		}
-		why := LockOf(m, 0, "gpu", "").Why(time.Now(), func(p []schema.Process) []string { return make([]string, len(p)) })
+		why := LockOf(&m.View, 0, "gpu", "").Why(time.Now(), func(p []schema.Process) []string { return make([]string, len(p)) })
 		if lines := explain.Lines(why, func(string) bool { return false }); !slices.Contains(lines, want) {
 			t.Errorf("got %q, want %q", lines, want)
 		}
@@ -47,7 +47,7 @@ func TestRoomIsMentionedOnlyIfItHoldsAJobBack(t *testing.T) {
 	m := fsm.New()
 	apply := func(c schema.Command) api.Why {
 		m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}})
-		return LockOf(m, 0, "gpu", "").Why(time.Now(), NoCommands)
+		return LockOf(&m.View, 0, "gpu", "").Why(time.Now(), NoCommands)
 	}
 	job := func(owner string, take uint32) schema.Acquire {
 		return schema.Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Extras: schema.Extras{Terms: &schema.Terms{Take: take}}}
@@ -114,12 +114,12 @@ func TestWaiterBesideAnIdleSlotIsToldTheReason(t *testing.T) {
 			for _, command := range commands {
 				m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: command}}})
 			}
-			why := LockOf(m, 0, "gpu", owner).Why(time.Now(), NoCommands)
+			why := LockOf(&m.View, 0, "gpu", owner).Why(time.Now(), NoCommands)
 			word, reason := explain.WaitWord(why, why.Waiters[len(why.Waiters)-1]), explain.IdleReason(why, owner)
 			if word != c.word || !strings.HasPrefix(reason, c.reason) {
 				t.Errorf("got %q and %q, want %q and %q", word, reason, c.word, c.reason)
 			}
-			if lines := explain.IdleLines(LockOf(m, 0, "gpu", "").Why(time.Now(), NoCommands)); !slices.Contains(lines, reason) {
+			if lines := explain.IdleLines(LockOf(&m.View, 0, "gpu", "").Why(time.Now(), NoCommands)); !slices.Contains(lines, reason) {
 				t.Errorf("the waiter is told %q, but others are told %q", reason, lines)
 			}
 		})

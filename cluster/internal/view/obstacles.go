@@ -27,7 +27,7 @@ type Obstacle struct {
 }
 
 // Obstacles answers each concern. It reads no queue.
-func Obstacles(m *fsm.Machine, now schema.Millis, concerns []Concern) [][]Obstacle {
+func Obstacles(m *fsm.View, now schema.Millis, concerns []Concern) [][]Obstacle {
 	doubts := slices.ContainsFunc(m.Hosts(), func(h *schema.Host) bool { return h.State == schema.HostSilent || h.State == schema.HostUnwatched })
 	doubts = doubts || slices.ContainsFunc(concerns, func(c Concern) bool { return c.Lock == "" && hasGoneHold(m, c) })
 	found := make([][]Obstacle, len(concerns))
@@ -54,7 +54,7 @@ func Obstacles(m *fsm.Machine, now schema.Millis, concerns []Concern) [][]Obstac
 
 // hasGoneHold is for a restarted container that has got the name and the pid namespace of its killed predecessor.
 // Its own request then keeps their common origin from falling silent.
-func hasGoneHold(m *fsm.Machine, c Concern) bool {
+func hasGoneHold(m *fsm.View, c Concern) bool {
 	if !ident.ParseBoot(c.Boot).InContainer() {
 		return false
 	}
@@ -67,7 +67,7 @@ func hasGoneHold(m *fsm.Machine, c Concern) bool {
 }
 
 // drainOf returns the first drain that covers an origin, or nil.
-func drainOf(m *fsm.Machine, now schema.Millis, o schema.Origin) []Obstacle {
+func drainOf(m *fsm.View, now schema.Millis, o schema.Origin) []Obstacle {
 	for _, i := range m.Sites().Covering(m.Pauses(), nil, o) {
 		if m.Pauses()[i].Scope == schema.ScopeHost {
 			alone := schema.Table{Now: max(now, m.Now()), Clock: m.Clock(), Pauses: m.Pauses()[i : i+1]}
@@ -77,7 +77,7 @@ func drainOf(m *fsm.Machine, now schema.Millis, o schema.Origin) []Obstacle {
 	return nil
 }
 
-func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*schema.Hold) {
+func holdsOfProcess(m *fsm.View, c Concern, lock string) (holds []*schema.Hold) {
 	for h := range m.HoldsFrom(schema.Origin{Host: c.Host, Boot: c.Boot}) {
 		if h.Process.PID == c.PID && slices.Contains(h.Locks, lock) && len(holds) < transport.MaxNews {
 			holds = append(holds, h)
@@ -88,7 +88,7 @@ func holdsOfProcess(m *fsm.Machine, c Concern, lock string) (holds []*schema.Hol
 
 // doubtedHolds returns the holds that a sync can end, because each needs a waiter of its own host and user.
 // If there are none, it returns doubtedHold.
-func doubtedHolds(m *fsm.Machine, lock string) (gone []*schema.Hold) {
+func doubtedHolds(m *fsm.View, lock string) (gone []*schema.Hold) {
 	holders := m.Holders(lock)
 	for _, h := range holders {
 		if h.GoneAt() != 0 && len(gone) < transport.MaxNews {
@@ -103,7 +103,7 @@ func doubtedHolds(m *fsm.Machine, lock string) (gone []*schema.Hold) {
 
 // doubtedHold prefers a hold of a silent host that may never end, then another one of a silent host, and then
 // an unwatched one that may never end.
-func doubtedHold(m *fsm.Machine, holders []*schema.Hold) (one []*schema.Hold) {
+func doubtedHold(m *fsm.View, holders []*schema.Hold) (one []*schema.Hold) {
 	silent := false
 	for _, h := range holders {
 		switch host := m.Hosts().Doubt(h); {

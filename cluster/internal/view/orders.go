@@ -47,7 +47,7 @@ func Event(e schema.Event) api.Event {
 }
 
 // NodesAway returns the set of disconnected nodes.
-func NodesAway(m *fsm.Machine) map[schema.Incarnation]bool {
+func NodesAway(m *fsm.View) map[schema.Incarnation]bool {
 	away := make(map[schema.Incarnation]bool)
 	for _, node := range m.Nodes() {
 		if node.Away {

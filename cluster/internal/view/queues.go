@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// queues is an fsm.Machine, or the waiters of a table by lock.
+// queues is an fsm.View, or the waiters of a table by lock.
 type queues interface {
 	Queue(lock string) iter.Seq[*schema.Wait]
 	QueueLen(lock string) int

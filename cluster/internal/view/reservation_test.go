@@ -25,7 +25,7 @@ func TestReservationIsNoReplicaOfAService(t *testing.T) {
 		"finished":            {[]schema.Command{reserve(""), schema.Reserve{Pass: schema.Pass{Fence: 1, Seal: seal}}}, "reserv"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := Service(tableAfter(t, c.commands...), 5000, ServiceQuery{Lock: []byte("web"), Job: []byte("web")})
+			s, err := Service(&tableAfter(t, c.commands...).View, 5000, ServiceQuery{Lock: []byte("web"), Job: []byte("web")})
 			if err != nil || s.Running != 0 || len(s.OtherHolds) != 1 || !strings.Contains(s.OtherHolds[0].Why, c.why) {
 				t.Errorf("got %+v, %v; want no running job, and one other hold with the reason %q", s, err, c.why)
 			}

@@ -17,7 +17,7 @@ func TestWaiterLearnsWhenTheLockOfASilentHostMoves(t *testing.T) {
 	} {
 		m.Apply(schema.Entry{Now: 1000, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: node, Seq: uint64(i + 1)}, Command: c}}})
 	}
-	news := Obstacles(m, 23_000, []Concern{{Lock: "db"}})[0]
+	news := Obstacles(&m.View, 23_000, []Concern{{Lock: "db"}})[0]
 	if len(news) != 1 || news[0].Doubt.Left/1000 != 278 {
 		t.Errorf("got %+v, want one hold with 278 s left", news)
 	}
@@ -45,7 +45,7 @@ func TestRebootFreesOnlyIfTheNodeWouldRecogniseIt(t *testing.T) {
 		} {
 			m.Apply(schema.Entry{Now: 1000, Proposals: []schema.Proposal{{Ask: schema.Ask{Node: node, Seq: uint64(i + 1)}, Command: command}}})
 		}
-		if got := OfHost(m, 1000, "w1").Holds[0].RebootFrees; got != c.want {
+		if got := OfHost(&m.View, 1000, "w1").Holds[0].RebootFrees; got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

@@ -20,7 +20,7 @@ func TestWhyKeepsNoSlotsForAStandby(t *testing.T) {
 		for _, command := range []schema.Command{schema.UseFormat{Format: c.format}, schema.SetSlots{Lock: "cpu", Count: 8}, job("ann", 3), job("bob", c.take)} {
 			m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: command}}})
 		}
-		kept := LockOf(m, 0, "cpu", "").kept
+		kept := LockOf(&m.View, 0, "cpu", "").kept
 		if len(kept) != c.kept {
 			t.Errorf("%+v: slots are kept for %+v", c, kept)
 		}

@@ -43,7 +43,7 @@ type Lock struct {
 // LockOf copies the state of one lock from the table. The parameter now is the table's present
 // time. The copy contains the first maxListed waiters. So that users can find themselves in a long
 // queue, it also contains up to maxListed later waiters whose owner ends with the string asker.
-func LockOf(m *fsm.Machine, now schema.Millis, name, asker string) *Lock {
+func LockOf(m *fsm.View, now schema.Millis, name, asker string) *Lock {
 	holds := m.Holders(name)
 	used, count := m.Slots(name)
 	idleStopped := IdleStopped(m.Pauses(), name, count, holds)
@@ -77,7 +77,7 @@ func LockOf(m *fsm.Machine, now schema.Millis, name, asker string) *Lock {
 }
 
 // firstInTrouble returns the index of a hold that needs a person, or else of one whose host is in doubt, or -1.
-func firstInTrouble(m *fsm.Machine, now schema.Millis, holds []*schema.Hold) int {
+func firstInTrouble(m *fsm.View, now schema.Millis, holds []*schema.Hold) int {
 	if len(holds) <= maxListed {
 		return -1 // all are listed
 	}
@@ -88,12 +88,12 @@ func firstInTrouble(m *fsm.Machine, now schema.Millis, holds []*schema.Hold) int
 }
 
 // HoldersOf copies all holds of one lock, and neither its queue nor its runs.
-func HoldersOf(m *fsm.Machine, now schema.Millis, name string) *Lock {
+func HoldersOf(m *fsm.View, now schema.Millis, name string) *Lock {
 	return lockWith(m, now, name, m.Holders(name))
 }
 
 // lockWith returns a Lock that lists only the given holds.
-func lockWith(m *fsm.Machine, now schema.Millis, name string, holds []*schema.Hold) *Lock {
+func lockWith(m *fsm.View, now schema.Millis, name string, holds []*schema.Hold) *Lock {
 	l := &Lock{name: name, holds: len(holds), queue: m.QueueLen(name)}
 	l.table = Backdrop(m, now)
 	l.table.Holds = holds

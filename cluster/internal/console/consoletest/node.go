@@ -129,7 +129,7 @@ func (n *Node) Apply(c schema.Command) schema.Result {
 func (n *Node) Why(_ context.Context, lock, asker string) (api.Why, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return view.LockOf(n.m, n.now, lock, asker).Why(time.Now(), view.NoCommands), nil
+	return view.LockOf(&n.m.View, n.now, lock, asker).Why(time.Now(), view.NoCommands), nil
 }
 
 // Take takes all of the locks, or queues a request for them.
@@ -160,11 +160,11 @@ func (n *Node) SkipEntries() {
 }
 
 func (n *Node) History(ctx context.Context, q history.Query) (history.Page, error) {
-	return history.Reader{Store: n.past, Table: func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) }}.Page(ctx, q)
+	return history.Reader{Store: n.past, Table: func(f func(*fsm.View)) { n.With(func(*Facts) { f(&n.m.View) }) }}.Page(ctx, q)
 }
 
 func (n *Node) Jobs(ctx context.Context, q history.JobQuery) (api.Jobs, error) {
-	return history.Reader{Store: n.past, Table: func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) }}.Jobs(ctx, q)
+	return history.Reader{Store: n.past, Table: func(f func(*fsm.View)) { n.With(func(*Facts) { f(&n.m.View) }) }}.Jobs(ctx, q)
 }
 
 func (n *Node) Runs() *history.Runs {
@@ -172,7 +172,7 @@ func (n *Node) Runs() *history.Runs {
 	r.Waits, r.Holds = n.past.Durations()
 	n.With(func(*Facts) { r.Schedules = n.m.Schedules() })
 	r.Trouble, _ = n.Jobs(context.Background(), history.JobQuery{Prefix: true, Failed: true, Trouble: true})
-	r.Pools = history.StoredPools(func(f func(*fsm.Machine)) { n.With(func(*Facts) { f(n.m) }) })
+	r.Pools = history.StoredPools(func(f func(*fsm.View)) { n.With(func(*Facts) { f(&n.m.View) }) })
 	return r
 }
 
