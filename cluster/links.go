@@ -19,7 +19,7 @@ import (
 // This file is the node's side of package uplink: how a link dials, and what the node does with the frames that it
 // receives.
 
-// nodeForLinks implements linkOwner. It passes what a link hears to the part of the node that needs it.
+// nodeForLinks implements uplink.Owner. It passes what a link hears to the part of the node that needs it.
 type nodeForLinks struct{ *Node }
 
 func (n nodeForLinks) Dial(ctx context.Context, addr string) (net.Conn, error) {

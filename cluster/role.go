@@ -43,7 +43,7 @@ type role interface {
 	toldRemoved(cluster string)
 	// serverDied is called when a link finds that a server's process has ended.
 	serverDied(id string)
-	// idle reports whether the node has nothing to do, and so may send fewer pings: see rest.
+	// idle reports whether the node has nothing to do, and so may send fewer pings: see uplink.Rest.
 	idle() bool
 	// diskSpace reports whether the disk of the log is nearly full, and its free bytes or -1.
 	diskSpace() (low bool, free int64)

@@ -34,7 +34,7 @@ type Owner interface {
 	// MayPropose returns an access.Denied for a command that p may not give. It blocks like Propose.
 	MayPropose(p *Peer, c schema.Command) error
 	// Propose is propose.Proposer.EnqueueEncoded of the present term. Without a term, it calls done with an error.
-	// It blocks while a term begins: see opening.
+	// It blocks while a term begins.
 	Propose(p schema.Proposal, encoded []byte, done func(schema.Result, error))
 	// Asked makes the server answer a question of p. It does not block.
 	Asked(p *Peer, id uint64, method byte, payload []byte)

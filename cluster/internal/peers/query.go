@@ -85,7 +85,7 @@ func (p *Peer) Query(ctx context.Context, kind byte, question any, wait time.Dur
 	}
 }
 
-// handleQueryReply passes the answer to the call of query that waits for it.
+// handleQueryReply passes the answer to the call of Query that waits for it.
 func (p *Peer) handleQueryReply(b []byte) error {
 	id, b, err := peerwire.Uvarint(b)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 // counts as dead, and its anchors as closed.
 //
 // No release answers this question with an error, so the only other error is peerwire.ErrLinkDown.
-// server.anchored must never fail either: the asking node would free holds whose anchors are open.
+// The answering server must never fail either: the asking node would free holds whose anchors are open.
 func (l *Link) AskAnchored(ctx context.Context, fences []schema.Fence) (list []schema.Fence) {
 	ctx, cancel := context.WithTimeout(ctx, peerwire.NeighbourWait)
 	defer cancel()
