@@ -204,7 +204,7 @@ var lossExcuses = []excuse{
 	{guarantees, "The holder is silent, and another job wants the lock", func(j *fateJob, h *holdFate) bool {
 		return h.cause == fsm.CauseFailover && j.failover && j.wasSilentForTerm() && !j.deservesMoreTime(j)
 	}},
-	{lockershPage, "the whole time starts again when the first of them returns", func(j *fateJob, h *holdFate) bool {
+	{guarantees, "the whole time starts again when the first of them returns", func(j *fateJob, h *holdFate) bool {
 		term := j.terms.Failover // the table has not relied on that return at once, because the operator held the waiter back
 		from, to := h.renewed.Add(term/2), later(h.renewed.Add(term), time.Now().Add(-term))
 		return j.failsOverTo(h, func(r *fateJob) bool {
@@ -212,7 +212,7 @@ var lossExcuses = []excuse{
 			return isHeldBack && r.task.cutOff.between(from, to) < to.Sub(from)
 		})
 	}},
-	{lockershPage, "If no job was waiting, the first request leaves the holder 3 to 6 s to return. Even `--try`", func(j *fateJob, h *holdFate) bool {
+	{guarantees, "If no job was waiting, the first request leaves the holder 3 to 6 s to return. Even `--try`", func(j *fateJob, h *holdFate) bool {
 		const headStart = 2500 * time.Millisecond
 		return j.failsOverTo(h, func(r *fateJob) bool { // it was never a waiter, however long its way to the cluster has taken
 			return r.request.Try && time.Since(r.task.asked) >= headStart && r.task.cutOff.inLast(headStart) == 0
