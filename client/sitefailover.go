@@ -39,6 +39,7 @@ func (a *attempt) continuePrelude() time.Duration {
 	if c.overdue.locker != nil {
 		c.overdue.locker = a.Locker
 	}
+	a.servers.Promote(c.at) // otherwise Lock would leave it, and wait for a silent home once more
 	a.keepIdle(c)
 	return p.spent
 }

@@ -98,3 +98,44 @@ func TestTryHasOneDeadline(t *testing.T) {
 		}
 	}
 }
+
+// The node of the client's own host gets so much patience that a try has time for it only once.
+func TestTryGetsPastAHungNodeOfItsHost(t *testing.T) {
+	for name, dialHome := range map[string]func() (net.Conn, error){
+		"it gives no answer": func() (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			go io.Copy(io.Discard, theirs)
+			return ours, nil
+		},
+		"it tells only its version": func() (net.Conn, error) { return scriptedServer(func(io.Writer) {}) },
+	} {
+		for _, asksFirst := range []bool{false, true} {
+			inBubble(t, func(t *testing.T) {
+				server := newVirtualFake(t, "server", nil)
+				o := Options{Hosts: []string{"/home", "192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: tryPatience}
+				o.Simulated = virtualHost()
+				o.Simulated.Dial = func(_ context.Context, at string) (net.Conn, error) {
+					if at == "/home" {
+						return dialHome()
+					}
+					return server.ln.(*pipeListener).dial()
+				}
+				var err error
+				if asksFirst {
+					_, err = o.AskSiteFailover(t.Context())
+				}
+				var l *Locker
+				if err == nil {
+					l, err = Acquire(t.Context(), o)
+				}
+				if err == nil {
+					err = errors.Join(l.Unlock(t.Context()), l.Close())
+				}
+				if err != nil {
+					t.Errorf("%s, first question %v: %v", name, asksFirst, err)
+				}
+				time.Sleep(time.Hour)
+			})
+		}
+	}
+}
