@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A log is a regular file that the job has open only for appending. The job relies on none of its contents, so
-// logrotate may remove it while the job is saved, or replace it with a file that has another mode.
+// A log is a regular file that the job has open only for appending. While the job is saved, logrotate may remove it, or
+// replace it with a file that has another mode. The job may still read it later by its name, so see [Job.LogWarning].
 
 // createdLogs has the paths of the logs that a restart has created, each with the user who has created it.
 type createdLogs map[string]*User
