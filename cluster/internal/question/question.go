@@ -82,8 +82,8 @@ func Decode(b []byte) (q Question, err error) {
 		return Question{}, err
 	case topics[q.Topic] == nil:
 		return Question{}, errors.New("the topic of the question is unknown: upgrade the servers")
-	case len(q.Sight) > access.MaxRules || len(q.Names) > fsm.MaxLocks:
-		return Question{}, errors.New("the question has too many lock rules or names")
+	case len(q.Sight) > access.MaxRules || len(q.Names) > fsm.MaxLocks || len(q.Slots) > fsm.MaxTake:
+		return Question{}, errors.New("the question has too many lock rules, names or slots")
 	}
 	q.remote = true
 	return q.recoded(transport.FromUTF8), nil

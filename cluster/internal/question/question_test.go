@@ -256,6 +256,22 @@ func TestOnlyAListOfMuchOfTheTableIsLeftToTheAgent(t *testing.T) {
 	}
 }
 
+// The work for an answer grows with each list of the question.
+func TestListsOfAQuestionAreBounded(t *testing.T) {
+	for extra := range 2 {
+		for list, q := range map[string]Question{
+			"rules": {Topic: Locks, Sight: make(access.Sight, access.MaxRules+extra)},
+			"names": {Topic: Waiters, Names: make([]string, fsm.MaxLocks+extra)},
+			"slots": {Topic: Effect, Slots: make([]uint32, fsm.MaxTake+extra)},
+		} {
+			_, err := Decode(q.Encode())
+			if refused := err != nil; refused != (extra > 0) {
+				t.Errorf("%d more %s than the limit: got %v", extra, list, err)
+			}
+		}
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	m := newTable(f, 1)
 	for _, q := range questions()[:12] {
