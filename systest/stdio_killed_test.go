@@ -25,7 +25,8 @@ func TestExitUnderALockInNodeIsNoSuccess(t *testing.T) {
 	d.expect(1, "exit 1", "node work.mjs 'throw 7'"+check)
 }
 
-// A killed caller only closes lockersh's input, so the clients must have sent a failure in advance.
+// A killed caller only closes lockersh's input, so the clients must have sent a failure in advance. The job has no
+// name, and so no anchor. Its helper is stopped, so that the status always arrives after the next grant.
 func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
@@ -54,8 +55,11 @@ func TestKilledProgramInJavaOrNodeHasFailed(t *testing.T) {
 			d.env = append(d.env, "JAVA_CLIENT="+must1(filepath.Abs(javaClient))(t), "NODE_CLIENT="+must1(filepath.Abs(nodeClient))(t))
 			must(t, os.WriteFile(d.path(c.file), []byte(c.text), 0o600))
 			d.expect(0, "^$", c.build)
-			d.expect(0, "", awaitFunction+c.run+` >out & await grep -qs held out; kill -9 $!; lockersh --lock work true`)
-			d.expect(1, `has failed at .*: exit 1; a later run has succeeded, but was no repetition`, "lockctl jobs --lock work --check")
+			d.expect(0, "", awaitFunction+c.run+` >out & await grep -qs held out; helper=$(pgrep -P $! lockersh)
+				kill -STOP $helper; kill -9 $!; lockersh --lock work --timeout 1m true && ran=1; kill -CONT $helper; [ "$ran" ]`)
+			const check = "lockctl jobs --lock work --check"
+			d.awaitOutput("has failed", check+" 2>&1 || :")
+			d.expect(1, `has failed at .*: exit 1; a later run has succeeded, but was no repetition`, check)
 		})
 	}
 }
