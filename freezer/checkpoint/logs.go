@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -21,12 +22,13 @@ import (
 // createdLogs has the paths of the logs that a restart has created, each with the user who has created it.
 type createdLogs map[string]*User
 
-// create lets CRIU open the job's logs. The images have their relocated paths.
-func (created createdLogs) create(images string) error {
+// create lets CRIU open the job's logs. The images have their relocated paths. savedOn is the checkpoint's host.
+func (created createdLogs) create(images, savedOn string) error {
 	uses, errUses := readFileUses(images)
 	files, errFiles := namedFiles(images)
 	open, errOpen := openFiles(images)
-	err := cmp.Or(errUses, errFiles, errOpen)
+	here, errHost := os.Hostname()
+	err := cmp.Or(errUses, errFiles, errOpen, errHost)
 	if err != nil {
 		return err
 	}
@@ -37,6 +39,11 @@ func (created createdLogs) create(images string) error {
 		isWritable := f.GetMode()&(unix.S_IFMT|unix.S_IWUSR) == unix.S_IFREG|unix.S_IWUSR // see widenedFiles for the others
 		if !isOpen || !isWritable || !use.appended || use.read || use.overwritten {
 			continue
+		}
+		// Nothing has rotated a file that only the other host has. It may have the job's results.
+		_, err := os.Lstat(path)
+		if errors.Is(err, fs.ErrNotExist) && savedOn != here && isLocal(filepath.Dir(path)) {
+			return fail(Perm, unix.ENOENT, "the job appends to %q, which is on a local file system of %s: copy it to this host, or create it empty if it is only a log", path, savedOn)
 		}
 		user, err := userOfProcess(images, at.pid)
 		if err != nil {

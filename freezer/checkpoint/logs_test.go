@@ -26,6 +26,26 @@ func TestJobContinuesAfterItsLogsWereRotated(t *testing.T) {
 	runIn(t, j.dir, `[ "$(head -n1 removed) $(head -n2 replaced | xargs) $(stat -c %a removed replaced | xargs)" = "x new x 666 640" ]`)
 }
 
+func TestFileThatOnlyAnotherHostHasIsNotCreated(t *testing.T) {
+	t.Parallel()
+	needCRIU(t)
+	if !isLocal(t.TempDir()) {
+		t.Skip("the temporary directory is on no usual local file system")
+	}
+	j := startScript(t, "exec 3>>results; "+counting)
+	file, _ := j.save(t)
+	j.kill()
+	moved := func(m *Manifest, _ string) error { m.Host = "other.invalid"; return nil }
+	runIn(t, j.dir, "rm results")
+	_, err := Restart(t.Context(), asFromElsewhere(t, file, moved))
+	if err == nil || !strings.Contains(err.Error(), j.path("results")) || !strings.Contains(err.Error(), "other.invalid") {
+		t.Fatalf("got %v, want an error that names the file and its host", err)
+	}
+	runIn(t, j.dir, "test ! -e results; : >results")
+	restart(t, asFromElsewhere(t, file, moved))
+	j.awaitProgress(t)
+}
+
 func TestOnlyLogsAreCreated(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)

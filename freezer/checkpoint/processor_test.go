@@ -13,6 +13,24 @@ import (
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/cpuinfo"
 )
 
+// asFromElsewhere returns the checkpoint in file as another host would have written it.
+func asFromElsewhere(t *testing.T, file string, edit func(m *Manifest, images string) error) Plan {
+	data, _ := os.ReadFile(file)
+	saved, err := openContext(bytes.NewReader(data))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer saved.close()
+	dir, m, edited := t.TempDir(), saved.manifest, &bytes.Buffer{}
+	err = saved.unpack(dir)
+	m.Parts = nil
+	err = cmp.Or(err, edit(m, dir), m.sumParts(dir), writeContext(edited, m, dir, false))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return Plan{Reader: edited}
+}
+
 func TestProcessorMustFit(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
@@ -22,22 +40,8 @@ func TestProcessorMustFit(t *testing.T) {
 	j := startRole(t, "count")
 	file, _ := j.save(t)
 	j.kill()
-	// from returns the checkpoint as another host would have written it.
 	from := func(edit func(m *Manifest, image string) error) Plan {
-		data, _ := os.ReadFile(file)
-		saved, err := openContext(bytes.NewReader(data))
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer saved.close()
-		dir, m, edited := t.TempDir(), saved.manifest, &bytes.Buffer{}
-		err = saved.unpack(dir)
-		m.Parts = nil
-		err = cmp.Or(err, edit(m, filepath.Join(dir, processorImage)), m.sumParts(dir), writeContext(edited, m, dir, false))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return Plan{Reader: edited}
+		return asFromElsewhere(t, file, func(m *Manifest, images string) error { return edit(m, filepath.Join(images, processorImage)) })
 	}
 	fromProcessor := func(edit func(*cpuinfo.CpuinfoX86Entry)) Plan {
 		return from(func(_ *Manifest, image string) error {

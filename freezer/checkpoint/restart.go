@@ -260,7 +260,7 @@ func (p *Plan) start(ctx context.Context, private *privateDir, j *Job) (err erro
 			j.logs.remove()
 		}
 	}()
-	err = j.logs.create(private.images())
+	err = j.logs.create(private.images(), m.Host)
 	if err != nil {
 		return err
 	}
