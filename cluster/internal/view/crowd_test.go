@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 )
 
@@ -221,7 +222,7 @@ func TestHostIsListedAsInTheWholeTable(t *testing.T) {
 		c.ask(want("cpu", "job1"))
 		table := c.Snapshot().Table(c.Now())
 		for _, host := range []string{"mine", "other"} {
-			got, want := OfHost(c.Machine, 0, host), OnHost(table, host)
+			got, want := OfHost(c.Machine, 0, host), onHost(table, host)
 			if !reflect.DeepEqual(got, want) {
 				t.Errorf("%s: got %+v, want %+v", host, got, want)
 			}
@@ -293,4 +294,20 @@ func BenchmarkTwoPools(b *testing.B) {
 			}
 		})
 	}
+}
+
+// onHost is like OfHost, but reads the whole table.
+func onHost(t fsm.Table, host string) (l api.Locks) {
+	v := Of(t)
+	for i, h := range t.Holds {
+		if h.Suspended == nil && t.Sites.Means(host, h.Process.Origin()) {
+			l.Holds = append(l.Holds, v.Hold(i))
+		}
+	}
+	for i, w := range t.Waits {
+		if t.Sites.Means(host, w.Request.Process.Origin()) {
+			l.Waiters = append(l.Waiters, v.Waiter(i))
+		}
+	}
+	return l
 }

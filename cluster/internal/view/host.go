@@ -5,7 +5,8 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// OfHost is like [OnHost], but reads the machine's indexes instead of the claims of other hosts.
+// OfHost describes the holds and waiters of one host and its containers. A suspended hold and a reservation
+// are on no host. It reads the machine's indexes instead of the claims of other hosts.
 func OfHost(m *fsm.Machine, now fsm.Millis, host string) api.Locks {
 	holds, waits := m.From(m.FindOrigins(func(o fsm.Origin) bool { return m.Sites().Means(host, o) }))
 	return OfClaims(m, now, holds, waits)
@@ -27,22 +28,6 @@ func OfClaims(m *fsm.Machine, now fsm.Millis, holds []*fsm.Hold, waits []*fsm.Wa
 		t.Away[w.Ticket] = m.PassedOver(w)
 		v.places = append(v.places, placeOf(w, func(name string) int { return m.Place(w, name) }))
 		l.Waiters = append(l.Waiters, v.Waiter(i))
-	}
-	return l
-}
-
-// OnHost describes the holds and waiters of one host and its containers. A suspended hold is on no host.
-func OnHost(t fsm.Table, host string) (l api.Locks) {
-	v := Of(t)
-	for i, h := range t.Holds {
-		if h.Suspended == nil && t.Sites.Means(host, h.Process.Origin()) {
-			l.Holds = append(l.Holds, v.Hold(i))
-		}
-	}
-	for i, w := range t.Waits {
-		if t.Sites.Means(host, w.Request.Process.Origin()) {
-			l.Waiters = append(l.Waiters, v.Waiter(i))
-		}
 	}
 	return l
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/adminhttp"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/internal/conn/keys"
@@ -221,6 +222,23 @@ func (n *Node) Table(_ context.Context, stale bool) (fsm.Table, error) {
 	s := n.m.Snapshot()
 	n.mu.Unlock()
 	return s.Table(s.Now()), nil
+}
+
+func (n *Node) Inquire(_ context.Context, q question.Question) (question.Answer, error) {
+	if err := n.leader(); err != nil && !q.Stale {
+		return question.Answer{}, err
+	}
+	n.mu.Lock()
+	r := question.Read(n.m, 0, q)
+	n.mu.Unlock()
+	return r.Answer(), nil
+}
+
+func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {
+	err := n.leader()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return view.OfHost(n.m, 0, host), err
 }
 
 func (n *Node) Commands(_ context.Context, list []fsm.Process) (lines []string) {
