@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/agentfeed"
+	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
@@ -54,6 +55,7 @@ func answerers(n *Node, srv *server) map[byte]answerer {
 		},
 		peerwire.AskTable:    srv.answerTable,
 		peerwire.AskQuestion: srv.answerQuestion,
+		peerwire.AskPage:     inJSON(console.New(webNode{n}, nil, nil).Draw), // it serves no requests of its own
 		peerwire.AskStatus: func(ctx context.Context, payload []byte) ([]byte, error) {
 			q, err := decoded[peerwire.StatusQuery](payload, nil)
 			if err != nil {

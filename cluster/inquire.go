@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
@@ -70,21 +71,16 @@ func (b bulk) answer(ctx context.Context, r *question.Reading) (a question.Answe
 // errOldLeader says that the leader's release knows only the questions of format 14.
 var errOldLeader = errors.New("the leader runs an earlier release")
 
-// askNewLeader is askServer for the questions that came with format 15.
-func (rt *router) askNewLeader(ctx context.Context, method byte, payload []byte) (answer []byte, err error) {
-	err = rt.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
-		answer, err = leader.ask(ctx, method, payload)
+// inquire fetches the table only from a leader of format 14, or if the answer lists a large part of it.
+func (a *agent) inquire(ctx context.Context, q question.Question) (question.Answer, error) {
+	var b []byte
+	err := a.router.callLeader(ctx, func(_ *leaderTerm, leader *link) (err error) {
+		b, err = leader.ask(ctx, peerwire.AskQuestion, q.Encode())
 		if errors.As(err, new(remoteError)) && !leader.answersQuestions() {
 			return finalError{errOldLeader}
 		}
 		return finalIfAnswered(err)
 	})
-	return answer, err
-}
-
-// inquire fetches the table only from a leader of format 14, or if the answer lists a large part of it.
-func (a *agent) inquire(ctx context.Context, q question.Question) (question.Answer, error) {
-	b, err := a.router.askNewLeader(ctx, peerwire.AskQuestion, q.Encode())
 	if err != nil && !errors.Is(err, errOldLeader) {
 		return question.Answer{}, err
 	}
@@ -102,4 +98,15 @@ func (a *agent) inquire(ctx context.Context, q question.Question) (question.Answ
 		return question.Answer{}, err
 	}
 	return a.bulk.answer(ctx, question.Read(m, now, q))
+}
+
+// LeaderDraws implements console.Delegator.
+func (n webNode) LeaderDraws() bool {
+	leader := n.router.leaderLink()
+	return leader != nil && leader.answersQuestions()
+}
+
+// DrawOnLeader implements console.Delegator.
+func (n webNode) DrawOnLeader(ctx context.Context, v console.Visit) (console.Drawing, error) {
+	return decoded[console.Drawing](n.router.askServer(ctx, peerwire.AskPage, mustJSON(v)))
 }

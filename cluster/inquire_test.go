@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,7 +16,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
-	"github.com/lockerd/lockerd/transport"
 )
 
 // inquiry is a leader and an agent with a table, and pauses of all scopes.
@@ -68,13 +68,8 @@ func (q *inquiry) addHolds(prefix string, n int) {
 	}
 }
 
-func (q *inquiry) request(n *Node, path, body string) string {
-	method := http.MethodGet
-	if body != "" {
-		method = http.MethodPost
-	}
-	r, w := httptest.NewRequestWithContext(q.t.Context(), method, "http://localhost"+path, strings.NewReader(body)), httptest.NewRecorder()
-	r.Header.Set("Content-Type", "application/json")
+func (q *inquiry) request(n *Node, path string) string {
+	r, w := httptest.NewRequestWithContext(q.t.Context(), http.MethodGet, "http://localhost"+path, nil), httptest.NewRecorder()
 	NewHTTPServer(n, n.log).Handler.ServeHTTP(w, r)
 	if w.Code != http.StatusOK {
 		q.t.Errorf("%s answers %s with %d %s", n.Name(), path, w.Code, w.Body)
@@ -82,14 +77,32 @@ func (q *inquiry) request(n *Node, path, body string) string {
 	return w.Body.String()
 }
 
-// askAll returns the answers of a node to small questions of every kind.
-func (q *inquiry) askAll(n *Node) map[string]string {
-	got := make(map[string]string)
+// nodeRows finds the list of nodes, of which each node has its own view.
+var nodeRows = regexp.MustCompile(`<th>Node</th>.*\n.*`)
+
+// compare puts small questions of every kind to both nodes. It returns the bytes that the agent has fetched.
+func (q *inquiry) compare() int64 {
+	before := q.fetched.Load()
+	check := func(name string, ask func(*Node) string) {
+		got, want := ask(q.agent), ask(q.leader)
+		if got != want || len(want) < 30 {
+			q.t.Errorf("%s: the agent answers\n%s\nand the server\n%s", name, got, want)
+		}
+	}
 	for _, path := range []string{
 		"/v1/locks?lock=caf%E9exclusive-3", "/v1/locks?prefix=caf", "/v1/locks?on=h1", "/v1/locks?user=user7", "/v1/locks?host=h1",
 		"/v1/slots", "/v1/slots/users?lock=caf%E9slots-3", "/v1/pauses", "/v1/hosts",
 	} {
-		got[path] = q.request(n, path, "")
+		check(path, func(n *Node) string { return q.request(n, path) })
+	}
+	for _, path := range []string{
+		"/console/lock?name=caf%E9slots-3&sort=user", "/console/search?q=user7", "/console/host?name=h1", "/console/hosts", "/console/pools", "/console/graph", "/",
+	} {
+		check(path, func(n *Node) string {
+			_, body, _ := strings.Cut(q.request(n, path), "</div>\n<div>") // the frame has the node's own status
+			body, _, _ = strings.Cut(body, "<footer>")
+			return nodeRows.ReplaceAllString(body, "")
+		})
 	}
 	drain := fsm.Paused{Pause: fsm.Pause{Scope: fsm.ScopeHost, Name: "h1"}}
 	for _, ask := range []question.Question{
@@ -100,22 +113,11 @@ func (q *inquiry) askAll(n *Node) map[string]string {
 		{Topic: question.Queues, Prefix: "caf\xe9"},
 		{Topic: question.TaskHolds, Task: orders.HoldQuery{Lock: inquiredPool}},
 	} {
-		a, err := n.Inquire(q.t.Context(), ask)
-		must(q.t, err)
-		got[string(ask.Topic)] = string(a.Encode())
-	}
-	return got
-}
-
-// compare returns the bytes that the agent has fetched for its answers.
-func (q *inquiry) compare() int64 {
-	q.t.Helper()
-	before := q.fetched.Load()
-	got, want := q.askAll(q.agent), q.askAll(q.leader)
-	for name := range want {
-		if got[name] != want[name] || len(want[name]) < 30 {
-			q.t.Errorf("%s: the agent answers\n%s\nand the server\n%s", name, got[name], want[name])
-		}
+		check(string(ask.Topic), func(n *Node) string {
+			a, err := n.Inquire(q.t.Context(), ask)
+			must(q.t, err)
+			return string(a.Encode())
+		})
 	}
 	return q.fetched.Load() - before
 }
@@ -131,7 +133,7 @@ func TestSimulatedAgentFetchesOnlyTheAnswers(t *testing.T) {
 		if large := q.compare(); large > small+small/100 { // counts and ages get more digits
 			t.Errorf("the agent fetches %d bytes beside 10 other holds, and %d beside 1210", small, large)
 		}
-		if got, want := q.request(q.agent, "/v1/locks", ""), q.request(q.leader, "/v1/locks", ""); got != want {
+		if got, want := q.request(q.agent, "/v1/locks"), q.request(q.leader, "/v1/locks"); got != want {
 			t.Errorf("the agent lists the whole table in %d bytes, and the server in %d", len(got), len(want))
 		}
 	})
@@ -141,7 +143,7 @@ func TestSimulatedAgentAnswersBesideALeaderOfFormat14(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		s := newSim(t, 1)
 		defer s.close()
-		newInquiry(t, s, peerwire.AskQuestion).compare()
+		newInquiry(t, s, peerwire.AskQuestion, peerwire.AskPage).compare()
 	})
 }
 
@@ -157,9 +159,9 @@ func TestSimulatedAgentAppliesItsOwnLockRules(t *testing.T) {
 		const hidden, shown = "caf\xe9slots-1", "caf\xe9slots-2"
 		hide(q.agent, hidden)
 		hide(q.leader, shown)
-		for _, path := range []string{"/v1/locks?prefix=caf", "/v1/slots"} {
-			got := q.request(q.agent, path, "")
-			has := func(lock string) bool { return strings.Contains(got, string(mustJSON(transport.ToUTF8(lock)))) }
+		for _, path := range []string{"/v1/locks?prefix=caf", "/v1/slots", "/console/search?q=slots"} {
+			got := q.request(q.agent, path)
+			has := func(lock string) bool { return strings.Contains(got, strings.TrimPrefix(lock, "caf\xe9")) }
 			if has(hidden) || !has(shown) {
 				t.Errorf("%s: got %s, want %q without %q", path, got, shown, hidden)
 			}

@@ -28,8 +28,13 @@ func (a *Control) Sight(c Caller) (s Sight) {
 	return s
 }
 
-// Visible is [Sight.Visible] for the caller.
-func (a *Control) Visible(c Caller, t fsm.Table) fsm.Table { return a.Sight(c).Visible(t) }
+// Recoded returns a copy with all prefixes converted by f, because JSON carries only UTF-8.
+func (s Sight) Recoded(f func(string) string) (copied Sight) {
+	for _, r := range s {
+		copied = append(copied, SightRule{Prefix: f(r.Prefix), Hides: r.Hides})
+	}
+	return copied
+}
 
 // Sees is like [Control.Sees].
 func (s Sight) Sees(locks []string) bool { return len(s) == 0 || !slices.ContainsFunc(locks, s.hides) }

@@ -9,8 +9,7 @@ import (
 	"github.com/lockerd/lockerd/fsm"
 )
 
-// backupNode is a node that can copy its table. Backup is not part of the interface Node: other
-// programs implement Node (as cluster.AdminNode), and a new method would break them.
+// backupNode is a node that can copy its table.
 type backupNode interface {
 	Backup(ctx context.Context, stale bool) (backup.Header, *fsm.Snapshot, error)
 }

@@ -5,15 +5,17 @@
 // of a page, and not on the number of locks or events. The script also signs the viewer in, and sends
 // an administrator's actions to the HTTP API.
 //
+// An agent lets the leader render the parts that show the table: see [Delegator].
+//
 // # Invariants
 //
 //   - The console changes nothing. Its buttons call the HTTP API, which checks the token itself.
 //   - A page is built only from the holds, waiters, pauses and records that its viewer may list.
 //     The charts and the stream reveal only totals, which the status shows to everybody.
 //   - Only an administrator sees the arguments of a command. Only a run's user and administrators see its output.
-//   - Users' text reaches a page only through html/template.
+//   - Users' text reaches a page only through html/template, on this node or on the leader.
 //   - Every list on a page, and the memory for history, has a fixed limit.
-//   - A page waits only a short time for the leader. Then it shows what this node knows.
+//   - A page waits only a limited time for the leader. Then it shows what this node knows.
 package console
 
 import (
@@ -47,7 +49,7 @@ const (
 )
 
 // Node is what the console needs of a node. The methods are documented at adminhttp.Node. A node
-// may also be a [Commander], a [Historian], a [JobLister] and a [Stopper].
+// may also be a [Commander], a [Historian], a [JobLister], a [Delegator] and a [Stopper].
 type Node interface {
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
@@ -77,8 +79,12 @@ type Identify func(*http.Request) (access.Caller, error)
 // Console serves the pages of one node. Any goroutine may call its methods.
 type Console struct {
 	node     Node
-	access   *access.Control
 	identify Identify
+
+	// rights is for serve alone. A body uses page.sight, because its viewer may have come through an agent.
+	rights func(access.Caller) (sight access.Sight, hides bool)
+
+	drawing chan struct{} // has an element for each running Draw
 
 	states   states
 	commands commands
@@ -89,9 +95,13 @@ type Console struct {
 	attached sync.Once
 }
 
-// New returns a console. It starts no goroutine: see [Console.Attach].
+// New returns a console. It starts no goroutine: see [Console.Attach]. [Console.Draw] needs only the node.
 func New(node Node, control *access.Control, identify Identify) *Console {
-	return &Console{node: node, access: control, identify: identify, states: states{node: node, turn: make(chan struct{}, 1)}}
+	c := &Console{node: node, identify: identify, drawing: make(chan struct{}, maxDrawing), states: states{node: node, turn: make(chan struct{}, 1)}}
+	c.rights = func(who access.Caller) (access.Sight, bool) {
+		return control.Sight(who), control.HidesLocks() && !who.IsAdmin()
+	}
+	return c
 }
 
 //go:embed web
@@ -99,17 +109,31 @@ var files embed.FS
 
 var templates = template.Must(template.New("").Funcs(helpers).ParseFS(files, "web/*.html"))
 
+// kind is a kind of page.
+type kind struct {
+	path, param string // param is its query parameter, if it has one
+	showsTable  bool
+	body        func(*Console, context.Context, *page) any
+}
+
+// kinds has the pages, by the name of their template.
+var kinds = map[string]kind{
+	"overview": {"/{$}", "", true, (*Console).overview},
+	"lock":     {"/console/lock", "name", true, (*Console).lock},
+	"search":   {"/console/search", "q", true, (*Console).search},
+	"jobs":     {"/console/jobs", "", false, (*Console).jobList},
+	"job":      {"/console/job", "name", false, (*Console).job},
+	"pools":    {"/console/pools", "", true, (*Console).poolList},
+	"hosts":    {"/console/hosts", "", true, func(_ *Console, ctx context.Context, p *page) any { return hostList(ctx, p) }},
+	"host":     {"/console/host", "name", true, (*Console).host},
+	"graph":    {"/console/graph", "", true, func(_ *Console, _ context.Context, p *page) any { return graphOf(p.table) }},
+}
+
 // Register adds the routes: / and those under /console/.
 func (c *Console) Register(m *http.ServeMux) {
-	m.HandleFunc("GET /{$}", c.serve("overview", "", c.overview))
-	m.HandleFunc("GET /console/lock", c.serve("lock", "name", c.lock))
-	m.HandleFunc("GET /console/search", c.serve("search", "q", c.search))
-	m.HandleFunc("GET /console/jobs", c.serve("jobs", "", c.jobList))
-	m.HandleFunc("GET /console/job", c.serve("job", "name", c.job))
-	m.HandleFunc("GET /console/pools", c.serve("pools", "", c.poolList))
-	m.HandleFunc("GET /console/hosts", c.serve("hosts", "", hostList))
-	m.HandleFunc("GET /console/host", c.serve("host", "name", c.host))
-	m.HandleFunc("GET /console/graph", c.serve("graph", "", func(_ context.Context, p *page) any { return graphOf(p.table) }))
+	for name, k := range kinds {
+		m.HandleFunc("GET "+k.path, c.serve(name))
+	}
 	m.HandleFunc("GET /console/changes", c.changes.stream)
 	for name, kind := range map[string]string{"style.css": "text/css", "script.js": "text/javascript"} {
 		m.HandleFunc("GET /console/"+name, func(w http.ResponseWriter, r *http.Request) {
@@ -134,19 +158,43 @@ type page struct {
 	FromProgram bool // see isFromProgram
 	Sorts       []option
 	Body        any
+	Drawn       template.HTML // replaces Body: see Delegator
 
 	params url.Values
 	pools  map[string]api.Pool // see allPools
 	zone   *time.Location
 	state  *state
+	sight  access.Sight
 	table  fsm.Table // only what Who may list
 }
 
-// serve returns the handler of a page. kind names its template, and param its query parameter, if
-// it has one.
-func (c *Console) serve(kind, param string, body func(context.Context, *page) any) http.HandlerFunc {
+// newPage returns a page with the parameters of a request.
+func newPage(kind, rawQuery string) (*page, error) {
+	param := kinds[kind].param
+	query, err := readQuery(rawQuery, param)
+	if err != nil {
+		return nil, err
+	}
+	p := &page{Kind: kind, Query: query, params: url.Values{}}
+	given, _ := url.ParseQuery(rawQuery) // it skips a malformed pair
+	for name, values := range given {
+		if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {
+			p.params.Set(name, values[0])
+		}
+	}
+	return p, nil
+}
+
+// show gives the page as much of the state as p.sight allows.
+func (p *page) show(s *state) {
+	p.state, p.Status, p.HasTable, p.Notes = s, s.status, s.hasTable, slices.Concat(s.notes, p.Notes)
+	p.table = p.sight.Visible(s.table)
+}
+
+// serve returns the handler of a kind of page.
+func (c *Console) serve(kind string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		query, err := readQuery(r.URL.RawQuery, param)
+		p, err := newPage(kind, r.URL.RawQuery)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
@@ -157,20 +205,17 @@ func (c *Console) serve(kind, param string, body func(context.Context, *page) an
 			http.Error(w, "cannot get the status of this node: "+err.Error()+"\nThis page retries by itself.", http.StatusServiceUnavailable)
 			return
 		}
-		p := &page{
-			Kind: kind, Query: query, Status: s.status, Verdict: verdictOf(s.status), Notes: append([]string(nil), s.notes...),
-			HasTable: s.hasTable, Recording: c.changes.running(), state: s, params: url.Values{}, zone: zoneOf(r), FromProgram: isFromProgram(r),
-		}
-		for name, values := range r.URL.Query() {
-			if len(values[0]) <= fsm.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {
-				p.params.Set(name, values[0])
-			}
-		}
+		p.Recording, p.zone, p.FromProgram = c.changes.running(), zoneOf(r), isFromProgram(r)
 		code := c.signIn(r, p)
-		p.Hides = c.access.HidesLocks() && !p.Who.IsAdmin()
-		p.table = c.access.Visible(p.Who, s.table)
-		p.Verdict = c.withJobs(p.Verdict, p)
-		p.Body = body(r.Context(), p)
+		p.sight, p.Hides = c.rights(p.Who)
+		p.show(s)
+		p.Verdict = c.withJobs(verdictOf(s.status), p)
+		if s.delegator != nil && kinds[kind].showsTable {
+			p.delegate(r.Context(), s.delegator)
+		}
+		if p.Drawn == "" {
+			p.Body = kinds[kind].body(c, r.Context(), p)
+		}
 
 		var b bytes.Buffer
 		if err := templates.ExecuteTemplate(&b, "page", p); err != nil {

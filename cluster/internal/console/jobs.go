@@ -85,7 +85,7 @@ func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages i
 	defer cancel()
 	q.Stale = p.Status.LeaderID == ""
 	for range pages {
-		got, err := history.JobSource(node.Jobs).Visible(ctx, q, func(locks []string) bool { return c.access.Sees(p.Who, locks) }, p.Who.IsAdmin())
+		got, err := history.JobSource(node.Jobs).Visible(ctx, q, p.sight.Sees, p.Who.IsAdmin())
 		if err != nil {
 			p.noteOnce("Cannot list the jobs: " + err.Error() + ".")
 			break
@@ -158,7 +158,7 @@ func (c *Console) withJobs(v verdict, p *page) verdict {
 	}
 	all := p.state.trouble
 	bad := keep(all.Jobs, func(j api.Job) bool {
-		return j.NeedsAttention() && c.access.Sees(p.Who, []string{transport.FromUTF8(j.Lock)})
+		return j.NeedsAttention() && p.sight.Sees([]string{transport.FromUTF8(j.Lock)})
 	})
 	var text string
 	switch {
@@ -193,7 +193,7 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	defer cancel()
 	b.Output, err = history.Source(node.History).Output(ctx,
 		history.Query{Lock: []byte(p.Query), Fence: fsm.Fence(fence), Stale: p.Status.LeaderID == ""},
-		func(locks []string) bool { return c.access.Sees(p.Who, locks) },
+		p.sight.Sees,
 		func(r *history.Record) error {
 			run := r.Describe(p.Who.IsAdmin())
 			if b.Job != nil && r.MayMove() {

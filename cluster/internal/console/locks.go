@@ -159,7 +159,7 @@ type lockPage struct {
 
 func (c *Console) lock(ctx context.Context, p *page) any {
 	name := p.Query
-	if !c.access.Sees(p.Who, []string{name}) {
+	if !p.sight.Sees([]string{name}) {
 		return lockPage{Hidden: true}
 	}
 	b := lockPage{Blocked: p.blocked(name), Pool: p.allPools()[name]}
@@ -219,7 +219,7 @@ func (c *Console) explainQueue(p *page, name string, most int, why api.Why) (row
 		return r
 	})
 	why = onlyAbout(waits, why)
-	view.HideDeadlock(why, func(locks []string) bool { return c.access.Sees(p.Who, locks) })
+	view.HideDeadlock(why, p.sight.Sees)
 	reasons = explain.IdleLines(why)
 	if slices.ContainsFunc(rows.Rows, func(r *party) bool { return r.Deferred }) {
 		reasons = append(reasons, "a deferred job is not in the line of its fair pool yet, so later jobs can pass it")

@@ -35,13 +35,15 @@ func (p *page) with(param, value string) string {
 
 // zoneOf returns the time zone that the page's script has sent, or else the node's own. A page names the
 // zone that it uses.
-func zoneOf(r *http.Request) *time.Location {
-	if name := r.Header.Get("Time-Zone"); name != "" && len(name) < 64 {
+func zoneOf(r *http.Request) *time.Location { return zoneNamed(r.Header.Get("Time-Zone"), time.Local) }
+
+func zoneNamed(name string, otherwise *time.Location) *time.Location {
+	if name != "" && name != "Local" && len(name) < 64 {
 		if zone, err := time.LoadLocation(name); err == nil {
 			return zone
 		}
 	}
-	return time.Local
+	return otherwise
 }
 
 // sorted puts holds and waiters in the order that the viewer has chosen, and returns the first rows.

@@ -47,7 +47,7 @@ func (c *Console) past(ctx context.Context, p *page, q history.Query, back time.
 	if err != nil {
 		p.Notes = append([]string{"Cannot read the history: " + err.Error() + "."}, p.Notes...)
 	}
-	x.records = keep(x.records, func(r history.Record) bool { return c.access.Sees(p.Who, r.Locks) })
+	x.records = keep(x.records, func(r history.Record) bool { return p.sight.Sees(r.Locks) })
 	return x, err == nil
 }
 

@@ -20,7 +20,7 @@ const (
 	minRest, maxRest = 50 * time.Millisecond, time.Second
 
 	// agentRetry is how long an agent waits before it asks again for a table that was too large or
-	// too slow. Unlike a server, an agent has to fetch the whole table to find out its size.
+	// too slow. With a leader of format 14, an agent has to fetch the whole table to find out its size.
 	agentRetry = time.Minute
 )
 
@@ -32,6 +32,8 @@ type state struct {
 	table    fsm.Table
 	hasTable bool
 	notes    []string
+
+	delegator Delegator // nil unless the leader renders the table
 
 	trouble    api.Jobs // of all users
 	troubleErr error
@@ -127,9 +129,13 @@ func (s *states) readServerTable(ctx context.Context, st *state) {
 
 func (s *states) readAgentTable(ctx context.Context, st *state) {
 	st.note("This node is an agent. The console of a server also has charts and live updates.")
+	node, delegates := s.node.(Delegator)
 	switch {
 	case st.status.LeaderID == "":
 		st.note("An agent needs a leader to list locks. A server shows its own copy of them.")
+		return
+	case delegates && node.LeaderDraws():
+		st.delegator = node
 		return
 	case time.Now().Before(s.agentUntil):
 		st.note("%s", s.agentNote)

@@ -60,18 +60,13 @@ func (c *Console) usage(ctx context.Context, p *page, locks []string, back time.
 	if !ok || len(locks) == 0 {
 		return nil
 	}
-	who, stale := p.Who, p.Status.LeaderID == ""
-	key := fmt.Sprintf("%q %v", locks, back)
-	if p.Hides {
-		viewer := who
-		viewer.From = "" // its port changes with each connection
-		key += fmt.Sprintf("%#v", viewer)
-	}
+	sight, stale := p.sight, p.Status.LeaderID == ""
+	key := fmt.Sprintf("%q %v %#v", locks, back, sight)
 	return c.sums.get(ctx, key, func(ctx context.Context) map[string]sum {
 		all := make(map[string]sum)
 		for _, name := range locks {
 			q := history.Query{Lock: []byte(name), Since: time.Now().Add(-back).UnixMilli(), Stale: stale}
-			u, err := sinceItsStart(node.History).Usage(ctx, q, func(locks []string) bool { return c.access.Sees(who, locks) })
+			u, err := sinceItsStart(node.History).Usage(ctx, q, sight.Sees)
 			all[name] = sum{&u, err}
 		}
 		return all

@@ -98,7 +98,7 @@ type Welcome struct {
 	Watches bool `json:"watches,omitempty"` // the server knows FrameWatch
 	Marks   bool `json:"marks,omitempty"`   // the server sends FrameMark while it leads
 
-	Questions bool `json:"questions,omitempty"` // the server knows AskQuestion, which those of format 14 do not
+	Questions bool `json:"questions,omitempty"` // the server knows AskQuestion and AskPage, which those of format 14 do not
 }
 
 // Leader names the leader that a server follows; without one, ID is empty.
@@ -130,6 +130,7 @@ const (
 	AskService     = 'V' // view.ServiceQuery -> api.Service
 	AskLocksOn     = 'L' // name of a host -> api.Locks
 	AskQuestion    = 'Q' // question.Question -> question.Answer; see Welcome.Questions
+	AskPage        = 'P' // console.Visit -> console.Drawing; see Welcome.Questions
 	AskObstacles   = 'O' // []view.Concern -> a list of view.Obstacle for each
 	AskFormat      = 'a' // -> the format that the cluster uses
 	AskEvents      = 'q' // agentfeed.Query -> agentfeed.Batch

@@ -111,7 +111,7 @@ func (q Question) recoded(f coding) Question {
 	f.apply(&q.Lock, &q.Prefix, &q.Host, &q.User, &q.Task.Lock, &q.Task.Owner)
 	f.pause(&q.Pause)
 	q.Names = f.list(q.Names)
-	q.Sight = changed(q.Sight, func(r *access.SightRule) { f.apply(&r.Prefix) })
+	q.Sight = q.Sight.Recoded(f)
 	return q
 }
 
