@@ -123,7 +123,7 @@ func (p *webPort) locks(w http.ResponseWriter, r *http.Request) {
 	}
 	q := r.URL.Query()
 	lock, prefix, host := q.Get("lock"), q.Get("prefix"), transport.FromUTF8(q.Get("host"))
-	on, user := transport.FromUTF8(q.Get("on")), transport.FromUTF8(q.Get("user"))
+	on, user := transport.FromUTF8(r.URL.Query().Get("on")), transport.FromUTF8(q.Get("user"))
 	if host != "" && (stale || lock+prefix+on+user != "" || len(host) > fsm.MaxHost) {
 		fail(w, http.StatusBadRequest, fmt.Errorf("host must have at most %d bytes, and excludes the other parameters", fsm.MaxHost))
 		return
