@@ -23,6 +23,12 @@ func TestExitUnderALockInNodeIsNoSuccess(t *testing.T) {
 	d.expect(1, "has ended without an exit status", "node work.mjs 'process.exit(0)'"+check)
 	d.expect(1, "exit 3", "node work.mjs 'process.exit(3)'"+check)
 	d.expect(1, "exit 1", "node work.mjs 'throw 7'"+check)
+
+	// Another program with the same implied name does not close the unknown result.
+	d.expect(1, `FAILED .* exit 0 .* 0 of 2 failed, but a status is missing\n.*node once.mjs has ended without an exit status.*Node's withLock.*was another job`,
+		`echo 'import { withLock } from "./lockerd.mjs";
+			await withLock("db", () => process.exit(0), { options: ["--once", "1h", "--once-retry"] });' >once.mjs
+		node once.mjs; lockersh --lock db --once 1h --once-retry true; lockctl jobs --lock db --check`)
 }
 
 // A killed caller only closes lockersh's input, so the clients must have sent a failure in advance. The job has no

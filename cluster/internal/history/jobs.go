@@ -206,7 +206,7 @@ func isOtherSuccess(success, failure *api.Record) bool {
 		return false
 	}
 	hasSameName := success.Job != "" && success.Job == failure.Job && success.User == failure.User
-	return !hasSameName || success.Command != failure.Command && success.Began > failure.Ended
+	return !hasSameName || success.Command != failure.Command && success.Began >= failure.Ended
 }
 
 // addRuns sets the fields of a job that follow from its recent runs.

@@ -351,3 +351,11 @@ func BenchmarkJobs(b *testing.B) {
 		}
 	}
 }
+
+// A waiter gets the lock in the millisecond in which the failed run ends.
+func TestSuccessOfAnotherProgramThatHadWaitedIsAnotherJob(t *testing.T) {
+	failure := &api.Record{User: "ann", Job: "db", Command: "backup", Began: 10, Ended: 20}
+	if !isOtherSuccess(&api.Record{User: "ann", Job: "db", Command: "vacuum", Began: 20, Ended: 30}, failure) {
+		t.Error("the check would not say why the failure is still open")
+	}
+}
