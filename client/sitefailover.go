@@ -6,10 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 )
 
-// A prelude is the question for the site's failover time, which comes before a request. It can last for a
+// A prelude is a question that comes before a request, such as for the site's failover time. It can last for a
 // whole outage, which matters for Options.Once and for the failover of a silent holder.
 type prelude struct {
 	asker *Locker       // keeps the connection for the request
@@ -31,6 +32,7 @@ func (a *attempt) continuePrelude() time.Duration {
 		return 0
 	}
 	a.began, a.retries.lost = p.began, p.lost
+	a.servers.Promote(p.asker.servers.first()) // otherwise Lock would wait for a silent home once more
 	c := p.asker.takeIdle()
 	if c == nil {
 		return p.spent
@@ -39,7 +41,6 @@ func (a *attempt) continuePrelude() time.Duration {
 	if c.overdue.locker != nil {
 		c.overdue.locker = a.Locker
 	}
-	a.servers.Promote(c.at) // otherwise Lock would leave it, and wait for a silent home once more
 	a.keepIdle(c)
 	return p.spent
 }
@@ -51,9 +52,8 @@ func (o *Options) AskSiteFailover(ctx context.Context) (d time.Duration, err err
 	if err != nil {
 		return 0, nil // the caller's own New reports that
 	}
-	began, retries := o.now(), l.retries()
-	ctx, stop := retries.limitTry(ctx, o, 0)
-	defer stop()
+	ctx, retries, end := o.beginPrelude(ctx, l)
+	defer end()
 	err = l.tryServers(ctx, retries, connect, func(c *conn) error {
 		features, err := c.askVersion(ctx, true)
 		if err != nil {
@@ -67,6 +67,26 @@ func (o *Options) AskSiteFailover(ctx context.Context) (d time.Duration, err err
 		}
 		return nil
 	})
-	o.prelude = &prelude{asker: l, began: began, lost: retries.lost, spent: o.now() - began}
 	return d, err
+}
+
+// beginPrelude returns the context and the retries for the questions of l. After end, the next Lock with these
+// options continues the prelude.
+func (o *Options) beginPrelude(ctx context.Context, l *Locker) (_ context.Context, _ *retries, end func()) {
+	began, retries := o.now(), l.retries()
+	ctx, stop := retries.limitTry(ctx, &l.opts, 0)
+	return ctx, retries, func() {
+		stop()
+		o.prelude = &prelude{asker: l, began: began, lost: retries.lost, spent: o.now() - began}
+	}
+}
+
+func init() {
+	lockers.BeginTry = func(ctx context.Context, options, locker any) (_ context.Context, deadline time.Time, end func()) {
+		ctx, retries, end := options.(*Options).beginPrelude(ctx, locker.(*Locker))
+		if retries.deadline != nil {
+			deadline = time.Now().Add(retries.tryTime())
+		}
+		return ctx, deadline, end
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -138,4 +139,27 @@ func TestTryGetsPastAHungNodeOfItsHost(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestQuestionsOfATryUseUpItsTime(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		o := Options{Hosts: []string{"192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: tryPatience}
+		o.Simulated = virtualHost()
+		o.Simulated.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		asker, err := New(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := time.Now().Add(tryPatience + electionTime)
+		_, deadline, end := lockers.BeginTry(t.Context(), &o, asker)
+		time.Sleep(tryPatience)
+		end()
+		_, err = Acquire(t.Context(), o)
+		if !errors.Is(err, ErrNoServer) || !deadline.Equal(want) || !time.Now().Equal(want) {
+			t.Errorf("got %v at %v, and the deadline %v; want both at %v", err, time.Now(), deadline, want)
+		}
+	})
 }

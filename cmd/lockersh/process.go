@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/getopt"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/ident"
@@ -50,7 +51,7 @@ func lockForProcess(s *runState) (code int, err error) {
 	s.shells, _ = findLineage(p)
 	// An earlier lockersh may have taken the lock for this process. If we fail, that hold must
 	// stay, because the process relies on it.
-	earlier, err := s.chooseOwner(signals)
+	earlier, tryEnd, err := s.chooseOwner(signals)
 	if err != nil {
 		return exitStatus(err), err
 	}
@@ -61,19 +62,19 @@ func lockForProcess(s *runState) (code int, err error) {
 	// Suppose the process already has a hold with a time limit, and no node watches the process.
 	// Our request has the same id as the earlier one, so it updates that hold. Without --hold, it
 	// would remove the limit, and the hold would never end. The check for a node further below would
-	// come too late, so check here too. Ignore errors other than ErrElsewhere: awaitLock retries,
-	// and reports its own errors.
+	// come too late, so check here too. Ignore errors other than ErrElsewhere, unless a try has no time
+	// left: awaitLock retries, and reports its own errors.
 	if len(earlier) > 0 && s.locker.HoldLimit == client.NoLimit {
-		err := s.awaitNode(signals, func(ctx context.Context) error { return l.CheckAnchor(ctx, earlier[0]) })
+		err := s.awaitNode(signals, tryEnd, func(ctx context.Context) error { return l.CheckAnchor(ctx, earlier[0]) })
 		switch {
 		case errors.As(err, new(signalled)):
 			return exitStatus(err), err
-		case errors.Is(err, client.ErrElsewhere):
+		case errors.Is(err, client.ErrElsewhere), err != nil && !tryEnd.IsZero() && time.Now().After(tryEnd):
 			return exitUnavailable, unwatched(s.opt.Process, err)
 		}
 	}
 	if code, err := s.awaitLock(l, signals, nil, earlier); err != nil {
-		if len(earlier) == 0 && (errors.Is(err, client.ErrTimeout) || errors.As(err, new(signalled))) {
+		if len(earlier) == 0 && (errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrNoServer) || errors.As(err, new(signalled))) {
 			// A grant may have been lost on its way. The client does not withdraw a request whose id
 			// we chose, and the process would keep the lock without knowing.
 			ctx, cancel := context.WithTimeout(context.Background(), lostGrantTime)
@@ -93,7 +94,7 @@ func lockForProcess(s *runState) (code int, err error) {
 	// Check that a node on this host watches the process, by asking for an anchor (see keep.Hold),
 	// which only such a node grants. A node on another host cannot see the process exit, and would
 	// never release the lock.
-	anchorErr := s.awaitNode(signals, func(ctx context.Context) error {
+	anchorErr := s.awaitNode(signals, tryEnd, func(ctx context.Context) error {
 		anchor, err := l.Anchor(ctx)
 		if err == nil {
 			anchor.Close()
@@ -148,12 +149,20 @@ func lockForProcess(s *runState) (code int, err error) {
 const nodeRestartTime = 30 * time.Second
 
 // awaitNode repeats a request for an anchor while the node of this host may be restarting. A hold with
-// a time limit needs no node, so it does not wait.
-func (s *runState) awaitNode(signals <-chan os.Signal, ask func(context.Context) error) error {
+// a time limit needs no node, so it does not wait. tryEnd is the deadline of --try, or zero.
+func (s *runState) awaitNode(signals <-chan os.Signal, tryEnd time.Time, ask func(context.Context) error) error {
 	giveUp := time.Now().Add(min(nodeRestartTime, cmp.Or(s.locker.WaitLimit, nodeRestartTime)))
+	askTime := func() time.Duration { return anchorTime }
+	if !tryEnd.IsZero() {
+		if time.Now().After(tryEnd) { // an overloaded cluster has extended the try
+			tryEnd = time.Now().Add(anchorTime)
+		}
+		giveUp = tryEnd.Add(-shortestWait)
+		askTime = func() time.Duration { return max(time.Until(tryEnd), shortestWait) }
+	}
 	var backoff seek.Backoff
 	for {
-		ctx, cancel := context.WithTimeout(context.Background(), anchorTime)
+		ctx, cancel := context.WithTimeout(context.Background(), askTime())
 		err := ask(ctx)
 		cancel()
 		if errors.Is(err, seek.ErrWatcherAway) && ident.ParseBoot(pidprobe.Here()).InContainer() {
@@ -187,20 +196,35 @@ func (s *runState) reportChoice(g client.Grant) {
 
 // unwatched returns the error for a process that no node watches.
 func unwatched(pid int32, cause error) error {
-	return fmt.Errorf("the cluster would not learn of the end of process %d: %w; run lockerd on this host, or limit the hold with --hold", pid, cause)
+	advice := "run lockerd on this host, or limit the hold with --hold"
+	switch {
+	case errors.Is(cause, client.ErrNodeDown), errors.Is(cause, seek.ErrWatcherAway):
+		advice = "check whether lockerd on this host is down or hangs, or limit the hold with --hold"
+	case errors.Is(cause, context.DeadlineExceeded):
+		cause = errors.New("no node has confirmed in time that it watches the process")
+		advice = "check whether lockerd on this host hangs, and see lockctl status"
+	case !errors.Is(cause, client.ErrElsewhere):
+		advice = "see lockctl status"
+	}
+	return fmt.Errorf("the cluster would not learn of the end of process %d: %w; %s", pid, cause, advice)
 }
 
 // chooseOwner sets the owner of the request, and returns the fences of the holds that this owner has
 // already. If the calling shell has one of the locks, the request repeats the owner of that hold.
-// A signal ends the wait for the server's answer.
-func (s *runState) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err error) {
+// A signal ends the wait for the server's answer. That wait is a part of --try, whose deadline is tryEnd.
+func (s *runState) chooseOwner(signals <-chan os.Signal) (earlier []uint64, tryEnd time.Time, err error) {
 	l, err := client.New(s.locker)
 	if err != nil {
-		return nil, misuse{err}
+		return nil, tryEnd, misuse{err}
 	}
 	defer l.Close()
 	ctx, cancel := withWaitLimit(s.locker.WaitLimit)
 	defer cancel()
+	if s.locker.Try {
+		var end func()
+		ctx, tryEnd, end = lockers.BeginTry(ctx, &s.locker, l)
+		defer end()
+	}
 	var holds []shellHold
 	answer := make(chan error, 1)
 	go func() {
@@ -236,7 +260,7 @@ func (s *runState) chooseOwner(signals <-chan os.Signal) (earlier []uint64, err 
 	if len(covered) > 1 && s.locker.Take == 0 && len(without(s.locker.Locks, covered)) == 0 {
 		s.locker.All = true
 	}
-	return earlier, err
+	return earlier, tryEnd, err
 }
 
 // renews reports whether the request renews a time limit that the main shell has set. Scripts do that

@@ -1,6 +1,9 @@
 package lockers
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // A Failure is the cause of a context that ends a call of Lock. The withdrawal of the request then carries the
 // failure, so the cluster knows of it even if the process dies at once.
@@ -27,4 +30,9 @@ var (
 
 	// RelinquishWith is Locker.Relinquish that also reports the exit status of the work.
 	RelinquishWith func(ctx context.Context, locker any, status uint8) error
+
+	// BeginTry makes the locker's questions a part of a try. They use the returned context, and the next Lock with
+	// the options, a *client.Options, has only the time that is left at the call of end. The deadline is zero if the
+	// try has none.
+	BeginTry func(ctx context.Context, options, locker any) (_ context.Context, deadline time.Time, end func())
 )
