@@ -68,7 +68,8 @@ func TestHelperServesManyCalls(t *testing.T) {
 				` + helperTools + `
 				await() { until "$@"; do sleep 0.02; done; }
 				start; lock 1 $A --once 1h --once-retry; lock 2 $B; event 1 granted; event 2 granted
-				echo $helper >helper; kill -STOP $helper; say "1 0" "1 release"
+				echo $helper >helper; kill -STOP $helper
+				await eval '! cut -d" " -f3 /proc/$helper/task/*/stat | grep -qv T'; say "1 0" "1 release"
 			E
 			setsid -w sh caller >/dev/null; lockersh --lock $B --quiet true; busy; kill -CONT $(cat helper)
 			lockersh --lock $A --once 1h --once-retry --quiet echo again; echo $?`, "75 0",
