@@ -119,7 +119,8 @@ func (m *Machine) failCall(c GiveUp) Result {
 		if m.format >= formatLedger {
 			reason = cmp.Or(c.Reason, reason)
 		}
-		if !m.hasReturned(&c) {
+		isCancelled := m.format >= formatLateNews && m.CancelledBy(c.Ask, c.Owner, c.ID) != ""
+		if !isCancelled && !m.hasReturned(&c) {
 			m.noteLost(&c, nil, CauseUndelivered, reason)
 		}
 		return Result{}

@@ -35,6 +35,18 @@ func (r *JobRun) isNews() bool {
 // formatStatuses is the first format in which a named job needs an exit status to be in order.
 const formatStatuses = 15
 
+// formatLateNews is the first format in which late news of a call undoes nothing that has happened meanwhile: see
+// JobRun.endsAfter, Machine.judgeLate and Machine.failCall.
+const formatLateNews = 15
+
+// endsAfter reports whether a run has ended after a success whose status is late. A parent ends right after its last guest.
+func (r *JobRun) endsAfter(success *JobRun) bool {
+	mayBeParent := r.steadyEnd == success.steadyEnd && success.Cause == CauseUnreserved && r.Cause != CauseUnreserved
+	isOtherRun := r.Fence != 0 && r.Fence != success.Fence
+	isLater := r.steadyEnd > success.steadyEnd || mayBeParent
+	return isOtherRun && isLater && success.steadyEnd != 0
+}
+
 // owesStatus reports whether a run without a verdict is an open failure.
 func (m *Machine) owesStatus(r *JobRun) bool {
 	return m.format >= formatStatuses && r.Call.Name != "" && r.Cause.class() != resumed
@@ -272,7 +284,7 @@ func (m *Machine) closeFailures(id JobID, r remedy) bool {
 	switch {
 	case failure == nil:
 	case m.hasLedger(failure):
-		closed = j.closeEntries(r)
+		closed = j.closeEntries(r, m.format >= formatLateNews)
 	default:
 		j.closeCounted(r)
 	}
@@ -290,13 +302,14 @@ func (m *Machine) closeFailures(id JobID, r remedy) bool {
 	return true
 }
 
-func (j *JobResult) closeEntries(r remedy) (closed []openFailure) {
+func (j *JobResult) closeEntries(r remedy, sparesLaterEnds bool) (closed []openFailure) {
 	var open []openFailure
 	all := j.openFailures()
 	for i, f := range all {
 		hasLaterRun := slices.ContainsFunc(all[i+1:], func(later openFailure) bool { return later.fence != 0 })
 		isOutdated := r.continuesRun() && hasLaterRun
-		if r.closes(f) && !isOutdated {
+		isTooEarly := sparesLaterEnds && r.kind == bySuccess && f.last.endsAfter(r.run)
+		if r.closes(f) && !isOutdated && !isTooEarly {
 			closed = append(closed, f)
 		} else {
 			open = append(open, f)
