@@ -26,7 +26,8 @@ func (s *step) releaseForCaller(e InputEnded) {
 	if e.HasStatus {
 		r.As, r.Status = Finished, e.Status
 		toldToStop := s.loss != Loss{}
-		r.Succeeded = e.Accepted && !toldToStop && !s.flush.failed
+		isSuccess := e.Status == 0 || e.Accepted
+		r.Succeeded = isSuccess && !toldToStop && !s.flush.failed
 	}
 	if s.flush.failed && r.Status == 0 {
 		r.As, r.Status = Finished, StatusOutputLost
