@@ -32,6 +32,7 @@ type charge struct {
 	target  target
 	passed  *fateJob    // an earlier waiter
 	ran     *fateJob    // an earlier run
+	newer   *fateJob    // a later request
 	holds   []*holdFate // of others, beside which the request is judged
 
 	earlier, later []*fateJob // the user's other calls of the same job
@@ -72,7 +73,9 @@ var overlapExcuses = []excuse{
 	}},
 	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
 		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool { return p.Barred && j.couldNotPin(habit.born, h) })
-		return h.hasFailedOver() && untold && j.onlySurvivorsRun()
+		lingered := h.endedBy(fsm.CauseFailover) && !h.Pin.Pinned // it stays for its guests, and may be released meanwhile
+		hasFailedOver := h.hasFailedOver() || lingered
+		return hasFailedOver && untold && j.onlySurvivorsRun()
 	}},
 	{guarantees, "Docker's engine hangs at the deadline, and the user may not signal the container", func(j *fateJob, h *holdFate) bool {
 		outOfReach := j.host.engineHangs > 0 && !j.maySignalContainer() && j.work.container.exists()
@@ -253,13 +256,16 @@ var endingExcuses = []excuse{
 		return j.cutShort && j.charge.target == commandOrProgram
 	}},
 	{lockershPage, "end its other processes instead of waiting for them", func(j *fateJob, _ *holdFate) bool {
-		isCutShort := j.cutShort || j.saves && !commandLives(j)
+		command := j.work.habits[herdtest.Command]
+		reportsSignal := command != nil && command.exited && command.status > 128
+		hasLostRunner := j.saves && !commandLives(j)
+		isCutShort := j.cutShort || reportsSignal || hasLostRunner
 		return isCutShort && j.herdTerms().Rest != herd.AwaitRest
 	}},
 	{lockershPage, "You can cancel a paused job", func(j *fateJob, _ *holdFate) bool {
 		isBeingKilled := j.cutShortInPause && j.work.tree.Herd.Aborted // the grace of sudo can outlast the pause
-		isPaused := j.late() || isBeingKilled
-		return j.cutShort && j.failover && isPaused
+		isPaused := j.failover && j.late() || j.work.outerPause
+		return j.cutShort && (isPaused || isBeingKilled)
 	}},
 	{lockershPage, "A lease kills the job in every longer outage", func(j *fateJob, _ *holdFate) bool { return j.mayLoseLease() }},
 	{lockershPage, "lose the lock when it has been held for this time", func(j *fateJob, _ *holdFate) bool { return j.hasReachedLimit() }},
@@ -313,7 +319,7 @@ var stayExcuses = []excuse{
 
 func allExcuses() []excuse {
 	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, endingExcuses, daemonExcuses, stayExcuses,
-		cancelExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses, capExcuses, repeatExcuses, delayExcuses, engineExcuses, survivorExcuses,
+		cancelExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses, capExcuses, repeatExcuses, newestExcuses, delayExcuses, engineExcuses, survivorExcuses,
 		unseenHoldExcuses, unseenEndExcuses, alarmExcuses)
 	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.CompactFunc(all, func(a, b excuse) bool { return a.words == b.words })
@@ -363,7 +369,7 @@ func (j *fateJob) hasAwaitedSurvivors(h *holdFate) bool {
 
 // couldNotPin reports whether the job has never had the time to report a cause that has come up at some moment.
 func (j *fateJob) couldNotPin(since time.Time, h *holdFate) bool {
-	return j.task.hindered.divide(since, h.ended).longestClear <= pinTime
+	return j.task.hindered.divide(since, cmp.Or(h.causes[fsm.CauseFailover], h.ended)).longestClear <= pinTime
 }
 
 // couldNotFollow reports whether a hindrance has left the job too little time to end after it was told to.

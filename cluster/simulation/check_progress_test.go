@@ -194,7 +194,8 @@ func (f *fates) askWhy(h *holdFate) {
 	f.locked(func() {
 		i := slices.IndexFunc(why.Holders, func(o api.Holder) bool { return o.Fence == uint64(h.Fence) })
 		isRecent := min(time.Since(j.vanished), time.Since(h.granted), time.Since(j.host.booted)) < reportTime
-		if err != nil || i < 0 || isRecent || !h.stands() {
+		isJustReported := h.orphaned // its last two seconds have begun; close demands its end
+		if err != nil || i < 0 || isRecent || isJustReported || !h.stands() {
 			return
 		}
 		endsByItself := f.useExcuse(delayExcuses, j, h)

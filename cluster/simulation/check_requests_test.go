@@ -26,10 +26,12 @@ func (f *fates) judgeBeginning(j *fateJob) {
 		f.fail(j.lock, "RAN AGAIN: %s begins, although its user has cancelled it", j)
 	case j.ignoresCancel():
 		f.fail(j.lock, "RAN AGAIN: %s begins, although an operator has cancelled it", j)
-	case j.hasRival(j.isReplacedBy):
-		f.fail(j.lock, "RAN AGAIN: %s begins, although a newer request has come before its grant", j)
 	}
 	for _, r := range f.allJobs {
+		if j.isRival(r) && j.isReplacedBy(r) {
+			j.charge.newer = r
+			f.demandExcuse(newestExcuses, j, j.hold(), "RAN AGAIN: %s begins, although a newer request has come before its grant", j)
+		}
 		if j.isRival(r) && j.repeats(r) {
 			j.charge.ran = r
 			f.demandExcuse(repeatExcuses, j, j.hold(), "RAN AGAIN: %s begins, although %s has done its work", j, r)
@@ -99,6 +101,15 @@ var repeatExcuses = []excuse{
 func (j *fateJob) isReplacedBy(r *fateJob) bool {
 	cameFirst := !r.task.arrived.IsZero() && r.task.arrived.Before(j.hold().granted)
 	return j.request.Newest && r.request.Newest && j.competesWith(r) && cameFirst && j.askedBefore(r)
+}
+
+// newestExcuses let a job begin in spite of the newer request of its charge.
+var newestExcuses = []excuse{
+	{lockershPage, "if an interruption of a few seconds delays a request, it can count as newer than one that began meanwhile", func(j *fateJob, _ *holdFate) bool {
+		const fewSeconds = 5 * time.Second
+		t, began := j.task, j.charge.newer.task.asked
+		return began.Before(t.arrived) && t.arrived.Sub(t.asked) <= fewSeconds && t.unreachable.wasSo(began, began)
+	}},
 }
 
 func (j *fateJob) isSuperseded() bool {

@@ -392,7 +392,9 @@ var unseenEndExcuses = []excuse{
 		isUnknown := j.leftQueue.IsZero() && (!j.granted || h.wasNeverAnswered())
 		isUnheard := isUnknown || hasLeft || j.task.unreachable.affects(j.vanished, j.vanished)
 		hasGivenUp, wasKilledUnheard := wasCutOff && j.charge.refusal != nil, isUnheard && j.cutShort
-		return j.began.IsZero() && (hasGivenUp || wasKilledUnheard)
+		isUnrestored := wasCutOff && j.noRun
+		hasNotBegun := j.began.IsZero() && (hasGivenUp || wasKilledUnheard)
+		return isUnrestored || hasNotBegun
 	}},
 	{lockctlPage, "its unknown result passes the check", func(j *fateJob, h *holdFate) bool {
 		hasToldStatus := j.reportsStatus() && !j.cutShort

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -19,7 +20,7 @@ func (j *fateJob) runLockersh() error {
 	f, p := j.host.fates, j.wrapper
 	o := j.askOptions(p)
 	call := keep.Call{
-		Terms: j.terms, Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt,
+		Terms: j.terms, Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt, Leave: p.leave,
 		Announce: func(v holder.Verdict) { p.do(func() { f.note(j.lock, "%s asks again after %v", p.job, v.Pause) }) },
 		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(j.task.waiting, d)) },
 	}
@@ -33,6 +34,27 @@ func (j *fateJob) runLockersh() error {
 	return err
 }
 
+// awayTime is how long lockersh waits for the note that its call is away, and for the end of that note.
+const awayTime = time.Second
+
+// leave keeps the call known while it has no request.
+func (p *fateProcess) leave(l *client.Locker) {
+	ctx, cancel := context.WithTimeout(p.kernel.host.ctx, awayTime)
+	defer cancel()
+	lockers.NoteAway(ctx, l, "it has left the queue")
+	p.away.Store(l)
+}
+
+func (p *fateProcess) comeBack() {
+	l := p.away.Swap(nil)
+	if l == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(p.kernel.host.ctx, awayTime)
+	defer cancel()
+	lockers.ComeBack(ctx, l)
+}
+
 // reportFailure tells the cluster that lockersh ends without a run, unless the cluster knows that, or it is no failure.
 func (p *fateProcess) reportFailure(o client.Options, status int, err error) {
 	hasRun, isUnrestored := false, false
@@ -40,6 +62,9 @@ func (p *fateProcess) reportFailure(o client.Options, status int, err error) {
 	silent := []error{client.ErrNoServer, client.ErrSkipped, client.ErrReplaced, client.ErrCancelled, client.ErrBusy, client.ErrTimeout}
 	isRefused := err != nil && !hasRun && !errors.As(err, new(*client.RunFailedError)) && !slices.ContainsFunc(silent, func(target error) bool { return errors.Is(err, target) })
 	if !isRefused && !isUnrestored {
+		if !errors.Is(err, client.ErrNoServer) {
+			p.comeBack()
+		}
 		return
 	}
 	o.Simulated = p.client(p)
@@ -50,7 +75,10 @@ func (p *fateProcess) reportFailure(o client.Options, status int, err error) {
 	defer l.Close()
 	ctx, cancel := context.WithTimeout(p.kernel.host.ctx, failureReportTime)
 	defer cancel()
-	_ = l.ReportFailure(ctx, uint8(status), "it has not begun")
+	err = l.ReportFailure(ctx, uint8(status), "it has not begun")
+	if err == nil {
+		p.comeBack()
+	}
 }
 
 const failureReportTime = 1800 * time.Millisecond
@@ -121,6 +149,9 @@ func (j *fateJob) passOn() {
 func (a *fateAttempt) Abandon() { a.Close() }
 
 func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
+	if a.process.away.Load() != nil {
+		o.Hooks.Place = func(int) { a.process.comeBack() }
+	}
 	l, err := client.New(o)
 	if err != nil {
 		return nil, failureOf(err)
@@ -136,6 +167,9 @@ func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
 	a.job.host.tasks.Go(func() { a.process.syncForKilledHolders(ctx, l) })
 	a.job.host.closeAtEnd(l)
 	a.lock, err = l, l.Lock(ctx)
+	if err == nil {
+		a.process.comeBack()
+	}
 	return l, failureOf(err)
 }
 

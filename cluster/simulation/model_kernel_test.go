@@ -7,9 +7,11 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm"
@@ -150,6 +152,8 @@ func (k *fateKernel) Close() error { return nil }
 // fateProcess is a process that runs a client. Goroutines cannot be stopped or killed. So they wait in
 // awaitTurn whenever they use the kernel, and those of a dead process wait until the simulation is over.
 type fateProcess struct {
+	away atomic.Pointer[client.Locker] // has the note that the call of this lockersh is away
+
 	kernel *fateKernel
 	pid    int32
 	job    *fateJob

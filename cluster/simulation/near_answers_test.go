@@ -40,6 +40,7 @@ var nearAnswers = []nearCase{
 		s.granted, s.h.ended, s.task.unreachable = true, ago(40), during(61, 40)
 	}), hindered(61, 40), func(s *scene) { s.task.unreachable = during(50, 40) }, func(s *scene) { s.leftQueue = ago(60) },
 		func(s *scene) { s.h.cause = fsm.CauseProcessGone }),
+	near("If no server answers", "checkpoint", all(vanished, hindered(5, 0), func(s *scene) { s.noRun = true }), hindered(30, 29), func(s *scene) { s.noRun = false }),
 	near("its unknown result passes", "exec", ends(fsm.CauseProcessGone, 0), ends(fsm.CauseBroken, 0), func(s *scene) { s.library = false },
 		func(s *scene) { s.plan.name = "nightly" }),
 	near("A death counts as an unknown result", "stdio", all(vanished, ends(fsm.CauseProcessGone, 0), hindered(5, 0), func(s *scene) {
