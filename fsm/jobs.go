@@ -80,7 +80,8 @@ func (m *Machine) failCall(c schema.GiveUp) schema.Result {
 		if m.format >= schema.FormatLedger {
 			reason = cmp.Or(c.Reason, reason)
 		}
-		if !m.hasReturned(&c) {
+		isCancelled := m.format >= schema.FormatLateNews && m.CancelledBy(c.Ask, c.Owner, c.ID) != ""
+		if !isCancelled && !m.hasReturned(&c) {
 			m.jobClerk().NoteLost(&c, nil, schema.CauseUndelivered, reason)
 		}
 		return schema.Result{}

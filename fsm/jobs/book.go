@@ -372,7 +372,8 @@ func (k *Clerk) JudgeLate(c schema.Release) (changed bool) {
 			case run.Pooled:
 				id.Digest = run.Job.Digest
 			}
-			k.closeFailures(id, remedy{byLateStatus, &run})
+			wasOpen := k.closeFailures(id, remedy{byLateStatus, &run})
+			staysClosed := k.Format >= schema.FormatLateNews && !wasOpen && k.opens(ended) && k.results.inLedger(id, run.request)
 			if k.endsCleanly(&run) {
 				k.closeByCleanEnd(name, j.User, &run)
 			}
@@ -380,6 +381,9 @@ func (k *Clerk) JudgeLate(c schema.Release) (changed bool) {
 				k.noteCall(name, j.User, &run, false)
 			} else {
 				k.noteResult(id, &run, false)
+			}
+			if staysClosed {
+				k.closeFailures(id, remedy{byLateStatus, &run})
 			}
 			break // a run has one job for each lock
 		}

@@ -53,6 +53,14 @@ func (r *Run) isNews() bool {
 	return !seen && r.Cause != schema.CauseReplaced
 }
 
+// endsAfter reports whether a run has ended after a success whose status is late. A parent ends right after its last guest.
+func (r *Run) endsAfter(success *Run) bool {
+	mayBeParent := r.steadyEnd == success.steadyEnd && success.Cause == schema.CauseUnreserved && r.Cause != schema.CauseUnreserved
+	isOtherRun := r.Fence != 0 && r.Fence != success.Fence
+	isLater := r.steadyEnd > success.steadyEnd || mayBeParent
+	return isOtherRun && isLater && success.steadyEnd != 0
+}
+
 // owesStatus reports whether a run without a verdict is an open failure.
 func (k *Clerk) owesStatus(r *Run) bool {
 	return k.Format >= schema.FormatStatuses && r.Call.Name != "" && r.Cause.Class() != schema.Resumed
@@ -292,7 +300,7 @@ func (k *Clerk) closeFailures(id schema.JobID, r remedy) bool {
 	switch {
 	case failure == nil:
 	case k.hasLedger(failure):
-		closed = j.closeEntries(r)
+		closed = j.closeEntries(r, k.Format >= schema.FormatLateNews)
 	default:
 		j.closeCounted(r)
 	}
@@ -310,13 +318,14 @@ func (k *Clerk) closeFailures(id schema.JobID, r remedy) bool {
 	return true
 }
 
-func (j *Result) closeEntries(r remedy) (closed []openFailure) {
+func (j *Result) closeEntries(r remedy, sparesLaterEnds bool) (closed []openFailure) {
 	var open []openFailure
 	all := j.openFailures()
 	for i, f := range all {
 		hasLaterRun := slices.ContainsFunc(all[i+1:], func(later openFailure) bool { return later.fence != 0 })
 		isOutdated := r.continuesRun() && hasLaterRun
-		if r.closes(f) && !isOutdated {
+		isTooEarly := sparesLaterEnds && r.kind == bySuccess && f.last.endsAfter(r.run)
+		if r.closes(f) && !isOutdated && !isTooEarly {
 			closed = append(closed, f)
 		} else {
 			open = append(open, f)

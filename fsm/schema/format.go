@@ -261,6 +261,10 @@ func ReadFormat(r *wire.Reader) uint64 {
 // FormatStatuses is the first format in which a named job needs an exit status to be in order.
 const FormatStatuses = 15
 
+// FormatLateNews is the first format in which late news of a call undoes nothing that has happened meanwhile: see
+// jobs.Run.endsAfter, jobs.Clerk.JudgeLate and fsm.Machine.failCall.
+const FormatLateNews = 15
+
 // FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
 const FormatPeriods = 7
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/backup"
+	"github.com/lockerd/lockerd/cluster/internal/console"
 	"github.com/lockerd/lockerd/cluster/internal/feed"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
@@ -530,6 +531,11 @@ func (*adminFake) Jobs(context.Context, history.JobQuery) (api.Jobs, error) { re
 func (*adminFake) Commands(context.Context, []schema.Process) []string { return nil }
 func (*adminFake) Note(schema.Note)                                    {}
 func (*adminFake) IsLimitedAgent() bool                                { return false }
+func (*adminFake) LeaderDraws() bool                                   { return false }
+
+func (*adminFake) DrawOnLeader(context.Context, console.Visit) (console.Drawing, error) {
+	return console.Drawing{}, nodetest.ErrFake
+}
 
 func (*adminFake) EventStreams() *ledger.Ledger {
 	return ledger.New(share.Streams, share.Bound(share.Streams, schema.MaxMemory))

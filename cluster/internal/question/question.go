@@ -82,8 +82,8 @@ func Decode(b []byte) (q Question, err error) {
 		return Question{}, err
 	case topics[q.Topic] == nil:
 		return Question{}, errors.New("the topic of the question is unknown: upgrade the servers")
-	case len(q.Sight) > access.MaxRules || len(q.Names) > schema.MaxLocks:
-		return Question{}, errors.New("the question has too many lock rules or names")
+	case len(q.Sight) > access.MaxRules || len(q.Names) > schema.MaxLocks || len(q.Slots) > schema.MaxTake:
+		return Question{}, errors.New("the question has too many lock rules, names or slots")
 	}
 	q.remote = true
 	return q.recoded(transport.FromUTF8), nil
@@ -111,7 +111,7 @@ func (q Question) recoded(f coding) Question {
 	f.apply(&q.Lock, &q.Prefix, &q.Host, &q.User, &q.Task.Lock, &q.Task.Owner)
 	f.pause(&q.Pause)
 	q.Names = f.list(q.Names)
-	q.Sight = changed(q.Sight, func(r *access.SightRule) { f.apply(&r.Prefix) })
+	q.Sight = q.Sight.Recoded(f)
 	return q
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/ledger"
 	"github.com/lockerd/lockerd/cluster/internal/pace"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/cluster/internal/view"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -229,6 +230,23 @@ func (n *Node) Table(_ context.Context, stale bool) (schema.Table, error) {
 	return s.Table(s.Now()), nil
 }
 
+func (n *Node) Inquire(_ context.Context, q question.Question) (question.Answer, error) {
+	if err := n.leader(); err != nil && !q.Stale {
+		return question.Answer{}, err
+	}
+	n.mu.Lock()
+	r := question.Read(&n.m.View, 0, q)
+	n.mu.Unlock()
+	return r.Answer(), nil
+}
+
+func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {
+	err := n.leader()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return view.OfHost(&n.m.View, 0, host), err
+}
+
 func (n *Node) Commands(_ context.Context, list []schema.Process) (lines []string) {
 	n.With(func(f *Facts) {
 		f.Asked = append(f.Asked, list...)
@@ -243,6 +261,7 @@ func (n *Node) ConfirmedReport(ctx context.Context) (api.Status, error) { return
 
 func (n *Node) Note(schema.Note)     {}
 func (n *Node) IsLimitedAgent() bool { return false }
+func (n *Node) LeaderDraws() bool    { return false }
 func (n *Node) Listings() *pace.Gate { return nil }
 
 func (n *Node) EventStreams() *ledger.Ledger {
