@@ -335,3 +335,12 @@ func TestStoppingNodeDoesNotAnswer(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalOfALinkIsLoggedWithItsReason(t *testing.T) {
+	var log bytes.Buffer
+	n := unopened(t, Config{Name: "a", Logger: hclog.New(&hclog.LoggerOptions{Output: &log})})
+	nodeForLinks{n}.Refused(peerwire.Welcome{Name: "b", Error: "too old"})
+	if want := `refuses this node's connection: peer=b reason="too old"`; !strings.Contains(log.String(), want) {
+		t.Errorf("got the log %q, want %q", &log, want)
+	}
+}

@@ -2,6 +2,7 @@
 package module_test
 
 import (
+	"flag"
 	"log"
 	"os"
 	"testing"
@@ -13,5 +14,8 @@ func TestMain(m *testing.M) {
 	if err != nil {
 		log.Fatal(err)
 	}
+	// go test does not see this change of folder, and would reuse a result after the files have changed.
+	flag.Parse()
+	_ = flag.Set("test.testlogfile", "") // without this log, it caches nothing
 	m.Run()
 }
