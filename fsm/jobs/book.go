@@ -228,7 +228,7 @@ type Forgotten struct {
 	Unnamed      uint64 `json:",omitempty"` // those of Failures whose jobs are known to have no name; 0 below format 11
 }
 
-// Book are the results of all jobs.
+// A Book has the results of all jobs. The zero value is empty.
 type Book struct {
 	byLock    map[string]map[schema.JobID]*Result
 	linked    map[link]map[*Result]bool

@@ -25,7 +25,7 @@ type Dismissal struct {
 	Changed  []string // locks, in no order, and maybe repeated
 	failures uint64
 	Overdue  int
-	Stranger string // see Result.Owner
+	Stranger string // see schema.Result.Owner
 }
 
 // Selects is Has, and also notes a user whose trouble stays.

@@ -68,8 +68,8 @@ func shownMode(mode Mode, amounts []Amount) Mode {
 	return mode
 }
 
-// Extras are the options of an [Acquire] that need [FormatRuns] or a later format. The package
-// comment explains them under Priorities, Runs, Deadlocks, Notice and Failover.
+// Extras are the options of an [Acquire] that need [FormatRuns] or a later format. The comment of package fsm
+// explains them under Priorities, Deadlocks, Notice and Failover, and that of package runs explains Record, Once and Retry.
 type Extras struct {
 	Priority int32 // from -MaxPriority to MaxPriority
 
@@ -227,7 +227,7 @@ func readExtras(r *wire.Reader) Extras {
 // times PriorityStep earlier.
 const PriorityStep = Millis(60_000)
 
-// Rank is the key by which all queues sort a waiter. Only Machine.rerank changes it.
+// Rank is the key by which all queues sort a waiter. Only fsm.Machine.rerank changes it.
 type Rank struct {
 	Since  int64 // Wait.Since plus Wait.Missed, minus Seniority and Priority × PriorityStep
 	Ticket Ticket
@@ -333,8 +333,8 @@ func withoutSpare(c Command) Command {
 // MaxHoldReason is the largest size of [Terms].Reason, in bytes.
 const MaxHoldReason = request.MaxReason
 
-// Terms are the options of an [Acquire] that need [FormatPools]. Few requests have any. The package
-// comment explains them under Pools, Newest wins and Reservations.
+// Terms are the options of an [Acquire] that need [FormatPools]. Few requests have any. The comment of
+// package fsm explains them under Pools, Newest wins and Reservations.
 type Terms struct {
 	Take    uint32 // the number of slots, or of names
 	Newest  bool

@@ -65,7 +65,7 @@ type Command interface {
 	kind() byte
 }
 
-// Acquire asks for locks. The claimant is (Owner, ID). The package comment has the exact rules.
+// Acquire asks for locks. The claimant is (Owner, ID). The comment of package fsm has the exact rules.
 //
 // If a claimant that has a hold repeats its request, it gets the same hold, unless the hold is
 // suspended or ending. The hold takes the limits and the process of the new request, and its time limit starts
@@ -138,8 +138,8 @@ type Acquire struct {
 //
 // Without Fence it ends all holds and waiters of Owner on Locks, except suspended holds. If ID is
 // set, it ends only those with that ID. After a Release with an ID, every Acquire of this claimant
-// that has a Turn gets Superseded, as long as the table remembers the claimant (see the package
-// comment).
+// that has a Turn gets Superseded, as long as the table remembers the claimant (see Claims in
+// package fsm).
 type Release struct {
 	Owner string
 	ID    RequestID

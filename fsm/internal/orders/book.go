@@ -15,7 +15,8 @@ func allPartsAre(o *schema.Order, a, b schema.PartState) bool {
 	return !slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.State != a && p.State != b })
 }
 
-// Book contains the open orders, sorted by id, and the latest closed orders, by closing time.
+// A Book contains the open orders, sorted by id, and the latest closed orders, by closing time. Other packages only read
+// its fields, except that a recovery raises Last.
 type Book struct {
 	Last   schema.OrderID // the highest id assigned so far
 	Open   []*schema.Order

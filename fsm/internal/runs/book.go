@@ -43,10 +43,10 @@ type History struct {
 	established bool // other names cannot push this schedule out; last is not nil
 }
 
-// Book are the histories of all locks.
+// A Book has the histories of all locks.
 type Book struct {
 	byName    map[string]*History
-	users     share.Counts  // Of the schedules, by their weights
+	users     share.Counts  // of the schedules, by their weights
 	further   int           // what the weights add to the number of schedules
 	NextSweep schema.Millis // see sweepEvery
 }

@@ -5,10 +5,10 @@ import (
 	"hash/crc32"
 )
 
-// ChunkSize is roughly how many bytes Encode writes at a time.
+// ChunkSize is roughly how many bytes a [ChunkWriter] passes on at a time.
 const ChunkSize = 64 << 10
 
-// ChunkWriter passes an encoding to write in chunks. After the first error it writes nothing more.
+// ChunkWriter passes an encoding to Write in chunks. After the first error it writes nothing more.
 type ChunkWriter struct {
 	Write  func([]byte) error
 	Buffer []byte // not written yet
@@ -16,7 +16,7 @@ type ChunkWriter struct {
 	Err    error
 }
 
-// Flush writes w.b as one chunk, if it has at least size bytes.
+// Flush writes w.Buffer as one chunk, if it has at least size bytes.
 func (w *ChunkWriter) Flush(size int) {
 	if w.Err == nil && len(w.Buffer) >= size {
 		w.Sum = crc32.Update(w.Sum, crc32.MakeTable(crc32.Castagnoli), w.Buffer)

@@ -1,6 +1,6 @@
 package wire
 
-// Fields writes or reads the fields of a command. Unlike those of [tags], they are always there.
+// Fields writes or reads the fields of a command. Unlike the optional fields with tags, they are always there.
 type Fields struct {
 	Written []byte
 	Reads   bool

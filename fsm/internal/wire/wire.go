@@ -23,7 +23,7 @@ func (r *Reader) Flags(known byte) byte {
 // lookahead is enough bytes for a number, and for a look at the bytes after it.
 const lookahead = 2 * binary.MaxVarintLen64
 
-// need makes sure that r.b has more than n bytes, unless the data ends earlier. It may overwrite the bytes that
+// need makes sure that r.Rest has more than n bytes, unless the data ends earlier. It may overwrite the bytes that
 // have been read.
 func (r *Reader) need(n int) {
 	if r.Source != nil && len(r.Rest) < n+lookahead && r.Err == nil {
@@ -104,15 +104,15 @@ func PrefixLen(dst []byte, start int) []byte {
 	return dst
 }
 
-// Reader takes fields from the front of b. After the first error it returns only zero values.
+// Reader takes fields from the front of Rest. After the first error it returns only zero values.
 // Each value has exactly one valid encoding, and any other encoding is an error.
 type Reader struct {
 	Rest []byte
 	Err  error
 
-	Lenient bool   // a checksum covers the data: see object
+	Lenient bool   // a checksum covers the data: see Object
 	Flaw    error  // the first objection of a lenient reader
-	Source  Source // if set, b has only a part of the data: see need
+	Source  Source // if set, Rest has only a part of the data: see need
 }
 
 // A Source feeds a reader with data that is still being written.
