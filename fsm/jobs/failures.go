@@ -7,7 +7,8 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// This file alone decides whether a run opens a failure, and which remedy closes it.
+// This file decides whether a run opens a failure, and which remedy closes it. failures_counted.go has the rule for
+// failures without a ledger.
 
 // LateExit returns the Exit of a hold that has ended with cause and had, after a late release has told another one.
 // wantsExit says that its job has a name, and no promise of a status.

@@ -1,8 +1,9 @@
 // Package peers is a server's end of the connections that other nodes have opened. Package uplink has the other end.
 //
-// A [Peer] is one such connection, and the [Set] has all of a server. The server calls Set.Serve for each
-// accepted connection. Serve asks the [Owner] whether to admit the node, and then passes it the node's commands
-// and questions. The server asks its own questions, called queries, with Peer.Query.
+// A [Peer] is one such connection, and the [Set] has all peers of one server. A node is a server, or an agent, which
+// has no vote and no table. A command changes the table, a question only reads, and each travels as a message called a frame.
+// The server calls Set.Serve for each accepted connection. Serve asks the [Owner] whether to admit the node, and then
+// passes it the node's commands and questions. The server asks its own questions, called queries, with Peer.Query.
 //
 // Each time a node joins the cluster, the lock table gives it a new number, its incarnation. A node names that number in
 // its pings and commands, and so the set knows which incarnations are connected. The leader grants locks only to those.

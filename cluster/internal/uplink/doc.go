@@ -1,4 +1,4 @@
-// Package uplink is a node's end of its connections to the servers. Package peers has the other end.
+// Package uplink is a node's end of its connections to the servers. Package peers has the other end, and explains the terms.
 //
 // Each node, server or agent, has one [Link] to every other server. Commands and questions go up the link.
 // Results, events and the server's own questions, called queries, come down. A connection begins with the node's
