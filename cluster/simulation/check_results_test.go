@@ -371,6 +371,21 @@ func (f *fates) judgeResults(n *judgedJob, all api.Jobs) {
 	f.count(storyOf(n.lock), answer{"end", check, outcome}, "%q under %s has had %v; undone: %v; open: %q", n.name, n.lock, n.calls, undone, open)
 }
 
+// judgeDeath wants the verdict "failed" for a named job whose death its node has seen. The check of the job cannot show
+// that, because an unknown result fails it too. But lockctl watch and the lists of failed runs go by the verdict.
+func (f *fates) judgeDeath(h *holdFate, e schema.Event) {
+	j, p := h.job, f.processOf(h.Process)
+	hasDied := e.Cause == schema.CauseProcessGone && p == j.wrapper && p.hasFailed()
+	if !hasDied || !j.library || j.reserves() || j.jobName() == "" || j.reportsStatus() {
+		return
+	}
+	isSeen := p.hasPidfd && !j.host.hindered.affects(p.died, h.ended)
+	if isSeen {
+		verdict := e.Hold.Details().Job.Judge(e.Cause, e.Exit)
+		f.count(j.lock, answer{"death", "watch", outcomeOf(true, verdict == schema.VerdictFailed, nil)}, "%s has died, and its result is %v", j, verdict)
+	}
+}
+
 // hasReportedSuccess is true if the work is done, and nothing has kept the cluster from hearing so.
 func (j *fateJob) hasReportedSuccess() bool {
 	return j.hasDoneItsWork() && !slices.ContainsFunc(alarmExcuses, func(e excuse) bool { return e.applies(j, j.hold()) })

@@ -200,7 +200,7 @@ var mistakes = []mistake{
 	{
 		"loss-spares-job", "a loss does not end the job",
 		"internal/holding/holder/working.go", "true)\n\ts.do(EndJob{})", "true)",
-		simulation("lock break", 1, "UNPROTECTED"),
+		simulation("hold snapshot", 1, "UNPROTECTED"), // a time limit moves the lock of a living job, and a plain break does not
 	},
 	{
 		"heir-without-anchor", "the shepherd takes no anchor after the end of lockersh",
@@ -267,7 +267,7 @@ var mistakes = []mistake{
 	{
 		"death-as-exit", "a node takes the death of a named holder for a normal exit",
 		"cluster/internal/liveness/exits.go", "outcome == pidfd.Unclean", "false",
-		simulation("program job agent kill-named time", 1, "FALSE OK"),
+		simulation("program job agent kill-named time", 1, "FALSE OK: watch, death"),
 	},
 	{
 		"standby-waits-long", "the wait of a standby gives an alarm",
