@@ -161,8 +161,9 @@ type fateProcess struct {
 	namespace string // see origin
 	isFirst   bool   // of its namespace
 	sight     sight
-	searches  int  // calls of Locate
-	unfound   bool // the node's latest search for the living process has failed
+	doubted   timeline // that sight was not clear
+	searches  int      // calls of Locate
+	unfound   bool     // the node's latest search for the living process has failed
 
 	stopped   chan struct{} // nil while it runs; closed when it continues
 	dead      bool

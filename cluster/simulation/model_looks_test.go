@@ -85,6 +85,7 @@ func (k *fateKernel) noteSight(of pidprobe.Process, s sight) {
 		k.host.note(p.job.lock, "the node of %s sees its process clearly: %v", p.job, s == clearSight)
 	}
 	p.sight = s
+	p.doubted.add(s != clearSight)
 }
 
 // sight is that of the process which the job's hold names.
