@@ -106,9 +106,9 @@ func (j *fateJob) isReplacedBy(r *fateJob) bool {
 // newestExcuses let a job begin in spite of the newer request of its charge.
 var newestExcuses = []excuse{
 	{lockershPage, "if an interruption of a few seconds delays a request, it can count as newer than one that began meanwhile", func(j *fateJob, _ *holdFate) bool {
-		const fewSeconds = 5 * time.Second
+		const shortDelay = 5 * time.Second
 		t, began := j.task, j.charge.newer.task.asked
-		return began.Before(t.arrived) && t.arrived.Sub(t.asked) <= fewSeconds && t.unreachable.wasSo(began, began)
+		return began.Before(t.arrived) && t.arrived.Sub(t.asked) <= shortDelay && t.unreachable.wasSo(began, began)
 	}},
 }
 

@@ -16,7 +16,7 @@ import (
 func postAsAdmin(t *testing.T, err error, path, body string) (int, string) {
 	t.Helper()
 	n, s := fakeWeb(t)
-	n.Fail = err
+	n.SetFailure(err)
 	ln, err := Listen(filepath.Join(t.TempDir(), "admin"))
 	if err != nil {
 		t.Fatal(err)

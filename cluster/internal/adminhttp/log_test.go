@@ -45,7 +45,7 @@ func TestLongUserTextIsCutInTheLog(t *testing.T) {
 		n := logFake{&adminFake{Node: nodetest.New(t), events: feed.New()}}
 		n.Apply(schema.Acquire{Owner: fill.Replace("NAME"), Locks: []string{fill.Replace("NAME")}}, nil)
 		if c.refusal != "" {
-			n.Fail = Refusal(fill.Replace(c.refusal))
+			n.SetFailure(Refusal(fill.Replace(c.refusal)))
 		}
 		log := logOfRequest(t, n, c.path, fill.Replace(c.body))
 		if !bytes.Contains(log, []byte(c.want)) || bytes.Contains(log, []byte(fill.Replace("NAME"))) {

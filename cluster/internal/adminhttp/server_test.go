@@ -107,7 +107,7 @@ func TestHTTPHealth(t *testing.T) {
 		{nodetest.ErrFake, "/healthz", 200, "ok\n"},
 		{nodetest.ErrFake, "/readyz", 503, nodetest.ErrFake.Error() + "\n"},
 	} {
-		n.Fail = c.fail
+		n.SetFailure(c.fail)
 		if code, body := nodetest.Get(t, s.URL+c.path); code != c.code || body != c.body {
 			t.Errorf("%s with error %v: %d %q, want %d %q", c.path, c.fail, code, body, c.code, c.body)
 		}
@@ -150,7 +150,7 @@ func TestHTTPReads(t *testing.T) {
 	if code, _ := nodetest.Get(t, s.URL+"/v1/nothing"); code != 404 {
 		t.Errorf("an unknown path: got %d, want 404", code)
 	}
-	n.Fail = nodetest.ErrFake
+	n.SetFailure(nodetest.ErrFake)
 	if code, body := nodetest.Get(t, s.URL+"/v1/locks"); code != 503 || !strings.Contains(body, nodetest.ErrFake.Error()) {
 		t.Errorf("locks without a leader: got %d %s, want 503", code, body)
 	}

@@ -306,6 +306,13 @@ func (n *Node) Failure() error {
 	return n.Fail
 }
 
+// SetFailure writes Fail while it holds Mu.
+func (n *Node) SetFailure(err error) {
+	n.Mu.Lock()
+	defer n.Mu.Unlock()
+	n.Fail = err
+}
+
 // Advance moves the table's time.
 func (n *Node) Advance(by schema.Millis) {
 	n.Mu.Lock()
