@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,18 +35,20 @@ import (
 // adminFake is a fake node with the additional methods that the HTTP port needs.
 type adminFake struct {
 	*nodetest.Node
-	events *feed.Feed
-	role   string
+	events  *feed.Feed
+	isAgent atomic.Bool
 }
 
 func (n *adminFake) Report(context.Context, bool) (api.Status, error) {
 	c := n.Counts()
 	s := api.Status{
-		Name: "n1", ID: "id1", Role: n.role, Version: "2.0", Started: n.Started(), Term: 7, Ready: true,
+		Name: "n1", ID: "id1", Role: "follower", Version: "2.0", Started: n.Started(), Term: 7, Ready: true,
 		Leader: "n2", LeaderID: "id2", LeaderAddr: "192.0.2.2:1753",
 		Servers: []api.ServerStatus{{Name: "n1", ID: "id1", Reachable: true}, {Name: "<n2>", ID: "id2"}},
 	}
-	if n.role != "agent" {
+	if n.isAgent.Load() {
+		s.Role = "agent"
+	} else {
 		s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.Ticket)}
 	}
 	if err := n.Failure(); err != nil {
@@ -82,7 +85,7 @@ func (n *adminFake) Ready(context.Context) error { return n.Failure() }
 // it. dan holds the lock d.
 func fakeWeb(t *testing.T) (*adminFake, *httptest.Server) {
 	t.Helper()
-	n := &adminFake{Node: nodetest.New(t), events: feed.New(), role: "follower"}
+	n := &adminFake{Node: nodetest.New(t), events: feed.New()}
 	for _, user := range []string{"alice", "bob", "eve"} {
 		n.Apply(schema.Acquire{Owner: user, Locks: []string{"a"}, Block: true, Process: schema.Process{Host: "h", PID: 4}}, nil)
 	}
@@ -167,7 +170,7 @@ func TestHTTPPage(t *testing.T) {
 			t.Errorf("the page does not show %q", want)
 		}
 	}
-	n.role = "agent"
+	n.isAgent.Store(true)
 	if code, body := nodetest.Get(t, s.URL+"/"); code != 200 || !strings.Contains(body, "is an agent") {
 		t.Errorf("an agent's page: got %d %s, want 200 and a note that it is an agent", code, body)
 	}
@@ -185,7 +188,7 @@ func TestHTTPMetrics(t *testing.T) {
 			t.Errorf("the metrics have no %q", want)
 		}
 	}
-	n.role = "agent"
+	n.isAgent.Store(true)
 	if _, body := nodetest.Get(t, s.URL+"/metrics"); strings.Contains(body, "lockerd_holds") || !strings.Contains(body, "lockerd_ready 1") {
 		t.Errorf("an agent's metrics: got %s, want lockerd_ready and no lockerd_holds", body)
 	}
@@ -382,7 +385,7 @@ func TestHTTPEvents(t *testing.T) {
 // TestHTTPEventsOutlastTimeouts keeps an event stream open for longer than the HTTP server's
 // timeouts.
 func TestHTTPEventsOutlastTimeouts(t *testing.T) {
-	n := &adminFake{Node: nodetest.New(t), events: feed.New(), role: "follower"}
+	n := &adminFake{Node: nodetest.New(t), events: feed.New()}
 	s := httptest.NewUnstartedServer(nil)
 	s.Config = New(n, nil, hclog.NewNullLogger())
 	s.Config.ReadTimeout, s.Config.WriteTimeout = time.Second, time.Second
@@ -405,7 +408,7 @@ func TestHTTPEventsAreBounded(t *testing.T) {
 		t.Errorf("one stream too many: got %d %s, want 503", code, body)
 	}
 	nodetest.Watch(t, s.URL+"/v1/events?by=bob")
-	n.role = "agent"
+	n.isAgent.Store(true)
 	if code, body := nodetest.Get(t, s.URL+"/v1/events?by=bob"); code != 503 || !strings.Contains(body, nodetest.ErrFake.Error()) {
 		t.Errorf("events of an agent that reaches no server: got %d %s, want 503", code, body)
 	}
