@@ -163,7 +163,7 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		tried++
 		run := func(dir string, once bool) string {
 			script := notShell.ReplaceAllStringFunc(local.Replace(block), func(s string) string { return either(once && strings.HasPrefix(s, "--once"), s, "") })
-			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 GPU_HOST=w1 ./recipe"
+			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 CUDA_VISIBLE_DEVICES=2,5 GPU_HOST=w1 ./recipe"
 		}
 		d.expect(1, "FAILED", ">fail; "+run(".", true)+" || :; lockctl jobs --check")
 		d.expect(0, "(?m)^OK", "rm fail; "+run(either(strings.Contains(block, "--job"), "other", "."), false)+"; lockctl jobs --check --within 1h")
