@@ -19,12 +19,13 @@
 //   - [Slots] takes one slot of a pool, which is a semaphore.
 //   - [Lease] lets another host take the lock if this one is dead or cut off.
 //   - [Once] runs a scheduled job on only one of the hosts that start it.
-//   - [JobName] names the work for lockctl jobs.
+//   - [JobName] names the work of Do for lockctl jobs.
 //
 // Test the error with errors.Is:
 //
 //   - [ErrBusy] means that another holder has the lock.
-//   - [ErrSkipped] means that another run of the schedule does the work.
+//   - [ErrSkipped] means that another run of the schedule does the work. If that run has failed,
+//     you get another error.
 //   - [ErrLost] means that the hold has ended before the work did.
 //
 // Use a client for another cluster, or for work that does not fit into one function:
