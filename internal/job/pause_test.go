@@ -1,11 +1,13 @@
 package job
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -23,18 +25,18 @@ const steps = `until test -e "$STEPS.end"; do /bin/echo >>"$STEPS"; done`
 // pausable is a job with Options.Pause.
 type pausable struct {
 	*Job
-	file    string
-	changes chan bool
+	file   string
+	paused atomic.Bool // what Options.Pause has heard last
 }
 
 // startPausable runs a script, and waits for its first step. In the script, $0 is this program.
 func startPausable(t *testing.T, script string) *pausable {
 	t.Helper()
-	p := &pausable{file: t.TempDir() + "/steps", changes: make(chan bool, 8)}
+	p := &pausable{file: t.TempDir() + "/steps"}
 	var err error
 	p.Job, err = Prepare(Options{
 		Argv: []string{"sh", "-c", script, os.Args[0]}, Shepherd: true, Rest: AwaitRest, Grace: time.Hour,
-		Pause: func(paused bool) { p.changes <- paused },
+		Pause: p.paused.Store,
 	})
 	if err == nil {
 		p.Extend(bootTime(t) + time.Hour)
@@ -64,10 +66,19 @@ func (p *pausable) move(t *testing.T, by time.Duration) {
 func (p *pausable) pause(t *testing.T) int {
 	t.Helper()
 	p.move(t, 0)
-	testwait.Until(t, "the pause", func() bool { return len(p.changes) > 0 && <-p.changes })
+	testwait.Until(t, "the pause", p.paused.Load, p.progress)
 	time.Sleep(2 * herd.CheckInterval) // a write may still be in the kernel
 	return p.count()
 }
+
+// goOn ends a pause, and waits for its report. Otherwise the next pause could find the report of this one.
+func (p *pausable) goOn(t *testing.T) {
+	t.Helper()
+	p.move(t, time.Hour)
+	testwait.Until(t, "the end of the pause", func() bool { return !p.paused.Load() }, p.progress)
+}
+
+func (p *pausable) progress() string { return fmt.Sprintf("%+v", *p.latest.Load()) }
 
 // standsStill reports whether no process of the job can run. A parent in vfork(2) sleeps while its child is stopped.
 func standsStill() bool {
@@ -102,7 +113,7 @@ func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 			if got := p.count(); got != before {
 				t.Errorf("the paused job took %d steps", got-before)
 			}
-			p.move(t, time.Hour)
+			p.goOn(t)
 			testwait.Until(t, "the next step", func() bool { return p.count() > before })
 			if err := os.WriteFile(p.file+".end", nil, 0o600); err != nil {
 				t.Fatal(err)
@@ -164,7 +175,7 @@ func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
-	p.move(t, time.Hour)
+	p.goOn(t)
 	testwait.Until(t, "the next step", func() bool { return p.count() > before })
 }
 
@@ -179,7 +190,7 @@ func TestStoppedShepherdKeepsTheDeadline(t *testing.T) {
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
-	p.move(t, time.Hour)
+	p.goOn(t)
 	testwait.Until(t, "the next step", func() bool { return p.count() > before })
 	testwait.Until(t, "the command to be stopped as before", func() bool { return isStopped(p.CommandPID()) })
 	_ = syscall.Kill(p.PID(), syscall.SIGCONT)
@@ -210,7 +221,7 @@ func (p *pausable) pauseAndGoOn(t *testing.T) {
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
-	p.move(t, time.Hour)
+	p.goOn(t)
 	testwait.Until(t, "further steps", func() bool { return p.count() > before+2 })
 }
 
