@@ -40,7 +40,7 @@ func (c *commands) fill(ctx context.Context, node Node, rows []*party, admin boo
 		c.mu.Lock()
 		for i, p := range missing {
 			if i < len(got) {
-				lines[p] = strings.Clone(shorten(got[i], maxCommand))
+				lines[p] = strings.Clone(shorten(view.HideTickets(got[i]), maxCommand))
 			}
 			if len(c.lines) < maxCommands {
 				c.lines[p] = lines[p]

@@ -123,6 +123,17 @@ func TestLongestWaitIgnoresPriorities(t *testing.T) {
 	s.check("/", "", ">z<", "1 min 5 s", ">a<", ">5 s<", "Nodes")
 }
 
+func TestNobodySeesTheSecretOfATicket(t *testing.T) {
+	s := serve(t)
+	secret := strings.Repeat("5e", 16)
+	s.With(func(f *consoletest.Facts) { f.Commands = map[int32]string{1: "ssh w2 lockersh --ticket 7-" + secret} })
+	s.Take("alice", "h", 1, "a")
+	s.Take("bob", "h", 2, "a")
+	for _, path := range []string{"/", "/console/lock?name=a"} {
+		s.check(path, s.Token(keys.Admin), "--ticket 7-...", "!"+secret)
+	}
+}
+
 func TestOnlyAdministratorsSeeArgumentsAndButtons(t *testing.T) {
 	s := serve(t)
 	s.With(func(f *consoletest.Facts) { f.Commands = map[int32]string{1: "/usr/bin/mysqldump --password=hunter2"} })

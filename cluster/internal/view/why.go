@@ -116,7 +116,7 @@ func (l *Lock) Why(now time.Time, commands func([]schema.Process) []string) api.
 		processes = append(processes, h.Process)
 	}
 	for i, command := range commands(processes) {
-		h := api.Holder{Hold: list.Holds[i], Command: hideTickets(command)}
+		h := api.Holder{Hold: list.Holds[i], Command: HideTickets(command)}
 		h.Used, h.Slots, h.Numbers = l.used, l.slots, request.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
 		h.Mode, h.Modes, h.Takes = l.table.Holds[i].ShareOf(l.name).Mode.String(), nil, nil
 		h.Lock, h.Locks, h.Waiters = name, []string{name}, l.queue
@@ -220,8 +220,8 @@ func HideDeadlock(why api.Why, mayLearn func(locks []string) bool) {
 
 var ticketSecret = regexp.MustCompile(`(\d-)[[:xdigit:]]{24,}`)
 
-// hideTickets removes the secrets of reservations from a command line.
-func hideTickets(line string) string { return ticketSecret.ReplaceAllString(line, "${1}...") }
+// HideTickets removes the secrets of reservations from a command line.
+func HideTickets(line string) string { return ticketSecret.ReplaceAllString(line, "${1}...") }
 
 var shellCommand = regexp.MustCompile(`^/bin/sh -c (?:exec )?([\w./+-]+)(?:\s|$)`)
 
