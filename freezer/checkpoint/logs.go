@@ -14,6 +14,8 @@ import (
 	criucore "github.com/checkpoint-restore/go-criu/v8/crit/images/criu-core"
 	"github.com/checkpoint-restore/go-criu/v8/crit/images/fdinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
 // A log is a regular file that the job has open only for appending. While the job is saved, logrotate may remove it, or
@@ -42,8 +44,8 @@ func (created createdLogs) create(images, savedOn string) error {
 		}
 		// Nothing has rotated a file that only the other host has. It may have the job's results.
 		_, err := os.Lstat(path)
-		if errors.Is(err, fs.ErrNotExist) && savedOn != here && isLocal(filepath.Dir(path)) {
-			return fail(Perm, unix.ENOENT, "the job appends to %q, which is on a local file system of %s: copy it to this host, or create it empty if it is only a log", path, savedOn)
+		if errors.Is(err, fs.ErrNotExist) && savedOn != here && !isShared(filepath.Dir(path)) {
+			return fail(Perm, unix.ENOENT, "the job appends to %q, which may exist only on %s: copy it to this host, or create it empty if it is only a log", path, savedOn)
 		}
 		user, err := userOfProcess(images, at.pid)
 		if err != nil {
@@ -67,6 +69,12 @@ func (created createdLogs) create(images, savedOn string) error {
 		}
 		return isLog
 	})
+}
+
+// isShared reports whether a directory is known to be on a network file system.
+func isShared(dir string) bool {
+	point, err := netfs.MountOf(dir)
+	return err == nil && point != ""
 }
 
 func createEmpty(path string, mode fs.FileMode) error {

@@ -29,8 +29,8 @@ func TestJobContinuesAfterItsLogsWereRotated(t *testing.T) {
 func TestFileThatOnlyAnotherHostHasIsNotCreated(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
-	if !isLocal(t.TempDir()) {
-		t.Skip("the temporary directory is on no usual local file system")
+	if isShared(t.TempDir()) {
+		t.Skip("the temporary directory is on a network file system")
 	}
 	j := startScript(t, "exec 3>>results; "+counting)
 	file, _ := j.save(t)
@@ -44,6 +44,14 @@ func TestFileThatOnlyAnotherHostHasIsNotCreated(t *testing.T) {
 	runIn(t, j.dir, "test ! -e results; : >results")
 	restart(t, asFromElsewhere(t, file, moved))
 	j.awaitProgress(t)
+}
+
+func TestUnknownFileSystemIsNotShared(t *testing.T) {
+	for _, dir := range []string{"/proc", "/dev/shm", "/proc/missing/dir"} {
+		if isShared(dir) {
+			t.Errorf("%s counts as shared", dir)
+		}
+	}
 }
 
 func TestOnlyLogsAreCreated(t *testing.T) {
