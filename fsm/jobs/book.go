@@ -310,7 +310,11 @@ func (rs *Book) Forgotten() []Forgotten { return rs.forgotten }
 
 // Judge remembers the result of a hold that has ended.
 func (k *Clerk) Judge(h *schema.Hold, cause schema.Cause, by string, exit schema.Exit) {
-	if k.Format < schema.FormatResults || exit == schema.ExitNotRun {
+	if k.Format < schema.FormatResults {
+		return
+	}
+	if exit == schema.ExitNotRun {
+		k.noteUnusedGrant(h)
 		return
 	}
 	_, known := exit.Status()

@@ -100,6 +100,35 @@ func (k *Clerk) TakeBackLost(owner string, id schema.RequestID) {
 	}
 }
 
+// noteUnusedGrant is called for a hold that ends without a run. The call's next request will have another id, so its
+// success could not close the earlier grants of this request, which never arrived. They close now if the client has noted
+// during this hold that the call is away. That note keeps the job failed until the call asks again.
+func (k *Clerk) noteUnusedGrant(h *schema.Hold) {
+	if k.Format < schema.FormatAwayCalls || !h.Call.Stated() || h.Call.Name != "" || numberOf(h.ID) == 0 {
+		return
+	}
+	run := &Run{Fence: h.Fence}
+	k.addCall(run, h)
+	for _, lock := range k.table.PossibleLocks(h) {
+		job := run.jobOf(lock, h.UserName())
+		if k.isAway(job, h) {
+			k.closeFailures(job, remedy{byNewGrant, run})
+		}
+	}
+}
+
+// isAway reports whether a job has a lost waiter of the hold's owner that was noted during that hold. The note that a
+// call is away has an id of its own. A note with the hold's id does not count, because the release takes it back.
+func (k *Clerk) isAway(job schema.JobID, h *schema.Hold) bool {
+	for lost := range k.results.linked[lostOf(job)] {
+		note := lost.Failure
+		if note.Owner == h.Owner && note.request != numberOf(h.ID) && note.steadyEnd >= k.SteadyTime(h.Began.Table) {
+			return true
+		}
+	}
+	return false
+}
+
 // callRun returns the facts of a request's call that the results need. w is its waiter, or nil for a new request.
 func (k *Clerk) callRun(a *schema.Acquire, w *schema.Wait) Run {
 	call := k.CallAtGrant(a.Call, w)

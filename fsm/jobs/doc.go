@@ -57,5 +57,6 @@
 //
 // From format 15 on, a named job has no clean end. Its run without a status is an open failure, which only a late
 // status, a success or a [schema.Dismiss] closes. The verdict on that run stays unknown. A late status closes no run that has ended
-// after its own, and does not reopen its own closed failure. A cancelled waiter cannot be lost.
+// after its own, and does not reopen its own closed failure. A cancelled waiter cannot be lost. If a call without a name
+// gives a grant back and counts as a lost waiter, that failure replaces those of its request's earlier grants.
 package jobs

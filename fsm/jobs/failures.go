@@ -88,7 +88,7 @@ const (
 	byRestore               // the run has continued from a checkpoint
 	bySave                  // the run has ended with a checkpoint
 	byLateStatus            // the run is judged again
-	byNewGrant              // the run has succeeded or ended cleanly, and an earlier grant of its request had never arrived
+	byNewGrant              // an earlier grant of the run's request had never arrived: see Clerk.closeUnnamed and Clerk.noteUnusedGrant
 	byContact               // the client of a lost waiter is heard again
 	byDismissal
 )

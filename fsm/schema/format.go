@@ -34,6 +34,7 @@ import (
 //     Also job names in schedules, Result.RunExit, open failures for named runs without a status, and the eviction of
 //     results without a job name before all others. Also Acquire.PublicID, Dismiss.Stated and Output.Key.
 //     Also the rules for nested requests in capped and fair pools: see formatNestedPools.
+//     Also the rule of [FormatAwayCalls].
 const LatestFormat = 15
 
 // OldestFormat is the lowest format in which a cluster serves, and which every node must know. The table still
@@ -264,6 +265,10 @@ const FormatStatuses = 15
 // FormatLateNews is the first format in which late news of a call undoes nothing that has happened meanwhile: see
 // jobs.Run.endsAfter, jobs.Clerk.JudgeLate and fsm.Machine.failCall.
 const FormatLateNews = 15
+
+// FormatAwayCalls is the first format in which the note that a call is away replaces the failure of a grant that has never
+// reached that call: see jobs.Clerk.noteUnusedGrant.
+const FormatAwayCalls = 15
 
 // FormatPeriods is the first format in which Schedule.Period outlasts the remembered runs.
 const FormatPeriods = 7

@@ -145,6 +145,7 @@ var orderFree = map[string]string{
 	"closeJob":          "it sorts the elements",
 	"shareSchedule":     "it changes each job that it finds by itself",
 	"TakeBackLost":      "it treats each element by itself",
+	"isAway":            "it only says whether any element matches",
 	"formerPrograms":    "its callers treat each element by itself",
 	"repeatedJob":       "it returns a name only if all elements agree",
 	"countForCap":       "it treats each element by itself",
