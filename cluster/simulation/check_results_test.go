@@ -409,7 +409,7 @@ var unseenEndExcuses = []excuse{
 		isUnknown := j.leftQueue.IsZero() && (!j.granted || h.wasNeverAnswered())
 		isUnheard := isUnknown || hasLeft || j.task.unreachable.affects(j.vanished, j.vanished)
 		hasGivenUp, wasKilledUnheard := wasCutOff && j.charge.refusal != nil, isUnheard && j.cutShort
-		isUnrestored := wasCutOff && j.noRun
+		isUnrestored := wasCutOff && j.noRun && isGivenBack
 		hasNotBegun := j.began.IsZero() && (hasGivenUp || wasKilledUnheard)
 		return isUnrestored || hasNotBegun
 	}},

@@ -40,7 +40,8 @@ var nearAnswers = []nearCase{
 		s.granted, s.h.ended, s.task.unreachable = true, ago(40), during(61, 40)
 	}), hindered(61, 40), func(s *scene) { s.task.unreachable = during(50, 40) }, func(s *scene) { s.leftQueue = ago(60) },
 		func(s *scene) { s.h.cause = schema.CauseProcessGone }),
-	near("If no server answers", "checkpoint", all(vanished, hindered(5, 0), func(s *scene) { s.noRun = true }), hindered(30, 29), func(s *scene) { s.noRun = false }),
+	near("If no server answers", "checkpoint", all(vanished, hindered(5, 0), ends(schema.CauseOwner, 3), func(s *scene) { s.noRun, s.h.ended = true, ago(3) }),
+		hindered(30, 29), func(s *scene) { s.noRun = false }, func(s *scene) { s.h.cause = schema.CauseProcessGone }),
 	near("its unknown result passes", "exec", ends(schema.CauseProcessGone, 0), ends(schema.CauseBroken, 0), func(s *scene) { s.library = false },
 		func(s *scene) { s.plan.name = "nightly" }),
 	near("A death counts as an unknown result", "stdio", all(vanished, ends(schema.CauseProcessGone, 0), hindered(5, 0), func(s *scene) {
