@@ -147,7 +147,7 @@ func Replace(argv, changes []string, inherited *os.File) error {
 	if len(argv) == 0 || argv[0] == "" {
 		return &StartError{Err: errors.New("empty command")}
 	}
-	path, err := lookPath(argv[0])
+	path, err := lookPath(argv)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func Replace(argv, changes []string, inherited *os.File) error {
 	if inherited != nil {
 		fd = int(inherited.Fd())
 	}
-	return startError(argv[0], execute(path, argv, changes, fd))
+	return startError(argv, execute(path, argv, changes, fd))
 }
 
 // reportError sends the errno of err to the parent, and returns an exit status.

@@ -10,7 +10,7 @@ import (
 // Find looks the command up in PATH. If it is not there, Find returns the error that [Spawn]
 // would return. For a name with a slash, Find checks nothing, and returns nil.
 func Find(argv []string) error {
-	_, err := lookPath(argv[0])
+	_, err := lookPath(argv)
 	return err
 }
 

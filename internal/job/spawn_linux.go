@@ -13,7 +13,7 @@ import (
 // close-on-exec. The command is killed when the calling thread ends, so the caller must stay
 // on one thread (runtime.LockOSThread). The error is a [StartError].
 func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
-	path, err := lookPath(argv[0])
+	path, err := lookPath(argv)
 	if err != nil {
 		return 0, err
 	}
@@ -24,7 +24,7 @@ func Spawn(argv []string, files [3]*os.File) (pid int, err error) {
 	}
 	pid, err = forkCommand(path, argv, attr)
 	if err != nil {
-		return 0, startError(argv[0], err)
+		return 0, startError(argv, err)
 	}
 	return pid, nil
 }

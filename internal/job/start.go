@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -35,7 +36,8 @@ func (e notFound) Error() string { return string(e) }
 func (e notFound) Unwrap() error { return syscall.ENOENT }
 
 // startError returns the error for a failed search or execution. It replaces a misleading "no such file".
-func startError(name string, err error) *StartError {
+func startError(argv []string, err error) *StartError {
+	name := argv[0]
 	if !errors.Is(err, syscall.ENOENT) {
 		return &StartError{Name: name, Err: err}
 	}
@@ -45,9 +47,19 @@ func startError(name string, err error) *StartError {
 	case cause != "":
 		err = notFound(cause)
 	case assigns && !strings.ContainsAny(variable, "/ -"): // the value may be a secret
-		name, err = variable+"=...", notFound("this sets a variable, but no shell reads the command; put env before it")
+		name, err = variable+"=...", notFound("this sets a variable, but no shell reads the command; "+assignmentAdvice(argv))
 	}
 	return &StartError{Name: name, Err: err}
+}
+
+// assignmentAdvice says how to run a command that begins with NAME=VALUE. env expands and splits nothing,
+// and succeeds without a program, so it suits only plain words with a program among them.
+func assignmentAdvice(argv []string) string {
+	hasProgram := slices.ContainsFunc(argv, func(word string) bool { return !strings.Contains(word, "=") })
+	if hasProgram && !strings.ContainsAny(strings.Join(argv, ""), " \t\n$`;&|<>*~") {
+		return "put env before it"
+	}
+	return "leave out --, and give the whole command as one word in single quotes"
 }
 
 // startSignal is the signal that ended the command's process during [Job.Open].
@@ -77,7 +89,8 @@ func StartCode(err error) int {
 
 // lookPath finds a command as execvp(3) does. It skips files that it may not execute. If only such
 // files exist, the cause of the failure is EACCES, and not ENOENT. The error is a [StartError].
-func lookPath(name string) (string, error) {
+func lookPath(argv []string) (string, error) {
+	name := argv[0]
 	if strings.Contains(name, "/") {
 		return name, nil
 	}
@@ -104,7 +117,7 @@ func lookPath(name string) (string, error) {
 		}
 		return file, nil
 	}
-	return "", startError(name, reason)
+	return "", startError(argv, reason)
 }
 
 func exitCode(s syscall.WaitStatus) int {
