@@ -162,6 +162,18 @@ func TestRecipesForDevicesAndQueues(t *testing.T) {
 	d.expect(0, "part-bad", "lockctl jobs --lock convert")
 }
 
+func TestRecipeGivesEachCommandOneOfTheSchedulersGPUs(t *testing.T) {
+	d := newResultsDesk(t)
+	d.saveRecipes("GPUs that a scheduler has assigned", "recipe")
+	// With $NEXT, train runs the recipe again while it holds its own GPU.
+	d.expect(0, "", `printf '#!/bin/sh\necho $CUDA_VISIBLE_DEVICES; [ -z "$NEXT" ] || CUDA_VISIBLE_DEVICES=$NEXT NEXT= sh recipe\n' >train; chmod +x train`)
+	for _, list := range []string{"2,5", "GPU-8a1f-c3,GPU-e07b-9d", "MIG-GPU-ab/1/0,MIG-GPU-ab/2/0"} {
+		first, second, _ := strings.Cut(list, ",")
+		d.expect(0, "^"+first+"\n"+second+"\n$", fmt.Sprintf("CUDA_VISIBLE_DEVICES=%s NEXT=%[1]s sh recipe", list))
+		d.expect(0, "^"+second+"\n$", "CUDA_VISIBLE_DEVICES="+second+" sh recipe")
+	}
+}
+
 func TestRecipeRetriesErrorsButNotCancellations(t *testing.T) {
 	d := newResultsDesk(t)
 	d.saveRecipes("Retry a failed job", "retry")

@@ -148,13 +148,14 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 	for _, page := range recipePages(t) {
 		recipes += string(must1(os.ReadFile(page))(t))
 	}
+	callsLockersh := regexp.MustCompile(`lockersh (--|\$names)`)
 	tried := 0
 	for _, block := range regexp.MustCompile(`(?m)(^    .*\n)+`).FindAllString(recipes, -1) {
 		isTranscript, isPlaybook := strings.HasPrefix(block, "    $ "), strings.Contains(block, "tasks:")
 		lacksCRIU := strings.Contains(block, "--checkpoint") && (os.Getenv("LOCKERD_CRIU") == "" || os.Geteuid() != 0)
 		staysRed := strings.Contains(block, "unless-failed") // its purpose is not to run again; it has a test of its own
 		isWrapped := strings.HasPrefix(block, "    tmux ") || strings.HasPrefix(block, "    as-project ")
-		if !strings.Contains(block, "lockersh --") || isTranscript || isPlaybook || lacksCRIU || staysRed || isWrapped {
+		if !callsLockersh.MatchString(block) || isTranscript || isPlaybook || lacksCRIU || staysRed || isWrapped {
 			continue
 		}
 		if strings.Contains(block, "--once") && tried > 0 { // each needs a schedule of its own; B asks for the first one
