@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -171,6 +172,18 @@ func TestRecipeGivesEachCommandOneOfTheSchedulersGPUs(t *testing.T) {
 		first, second, _ := strings.Cut(list, ",")
 		d.expect(0, "^"+first+"\n"+second+"\n$", fmt.Sprintf("CUDA_VISIBLE_DEVICES=%s NEXT=%[1]s sh recipe", list))
 		d.expect(0, "^"+second+"\n$", "CUDA_VISIBLE_DEVICES="+second+" sh recipe")
+	}
+}
+
+// Another job ends under the same lock just before lockctl logs runs.
+func TestRecipesMailTheOutputOfTheirOwnJob(t *testing.T) {
+	d := newResultsDesk(t)
+	lines := regexp.MustCompile(`lockctl logs (\w+)[-\w ]*`)
+	for _, page := range append(recipePages(t), cronPage) {
+		for _, m := range lines.FindAllStringSubmatch(string(must1(os.ReadFile(page))(t)), -1) {
+			d.expect(0, "\nmine\n$", fmt.Sprintf(`lockersh --lock %s --job %[1]s --log log 'echo mine; false' ||
+				lockersh --lock %[1]s --job other --log log echo other; %s`, m[1], strings.TrimSuffix(m[0], " 2")))
+		}
 	}
 }
 
