@@ -171,6 +171,7 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause, each func(con
 	sayLong := sync.OnceFunc(func() {
 		fmt.Fprintln(p.errs, "lockctl: still waiting; lockctl locks shows the holds, and lockctl forget frees those of a dead host")
 	})
+	sayHeldBack := sync.OnceFunc(func() { p.noteHeldBack(pause) })
 	for since := time.Now(); ; {
 		all, err := ask(ctx, p, (*admin.Client).Pauses)
 		if err == nil && each != nil {
@@ -197,11 +198,29 @@ func (p *program) awaitHolds(ctx context.Context, pause api.Pause, each func(con
 		case state.Holds > 0 && time.Since(since) > longWait:
 			sayLong()
 		}
+		// With --move, waiters are normal at first, because the saved jobs ask again.
+		if state.Holds > 0 && state.Waiters > 0 && (each == nil || time.Since(since) > longWait) {
+			sayHeldBack()
+		}
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-time.After(waitEvery):
 		}
+	}
+}
+
+// noteHeldBack says that a holder may wait for a second lock. The node's answers do not say which job has made a request.
+func (p *program) noteHeldBack(pause api.Pause) {
+	const note = "lockctl: requests are held back (see lockctl locks %s). A running job that waits for one of them cannot finish. " +
+		"In that case, run lockctl resume %s, and repeat this command when the job has its locks\n"
+	switch pause.Scope {
+	case api.ScopeHost:
+		host := explain.Argument(pause.Name)
+		fmt.Fprintf(p.errs, note, "--host "+host, "--node "+host)
+	case api.ScopePrefix:
+		pattern := explain.Argument(pause.Name + "*")
+		fmt.Fprintf(p.errs, note, pattern, pattern)
 	}
 }
 

@@ -1,11 +1,14 @@
 package main
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/lockerd/lockerd/cluster/api"
 )
 
 func TestBreakSaysOnceThatItWaitsForASilentHost(t *testing.T) {
@@ -31,5 +34,39 @@ func TestBreakSaysOnceThatItWaitsForASilentHost(t *testing.T) {
 	code, _, errs := lockctl(t, addr, "break db")
 	if code != 0 || strings.Count(errs, "waiting for db: host w1 has been silent") != 1 || !strings.Contains(errs, "in 4m38s") {
 		t.Errorf("got status %d and %q", code, errs)
+	}
+}
+
+func TestWaitSaysOnceThatAHolderMayNeedARequestThatIsHeldBack(t *testing.T) {
+	for _, c := range []struct {
+		args, scope, name string
+		waiters           int
+		advice            string
+	}{
+		{"drain --host w1", "host", "w1", 1, "lockctl resume --node w1,"},
+		{"pause db/*", "prefix", "db/", 1, "lockctl resume 'db/*',"},
+		{"drain --host w1", "host", "w1", 0, ""},
+	} {
+		t.Run(c.args, func(t *testing.T) {
+			t.Parallel()
+			var looks atomic.Int32
+			addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				pause := api.Pause{Scope: c.scope, Name: c.name, Holds: 1}
+				if r.URL.Path != "/v1/pauses" || r.Method != http.MethodGet {
+					_ = json.NewEncoder(w).Encode(map[string]string{"scope": c.scope, "name": c.name})
+					return
+				}
+				if n := looks.Add(1); n > 3 {
+					pause.Holds = 0
+				} else if n > 1 {
+					pause.Waiters = c.waiters
+				}
+				_ = json.NewEncoder(w).Encode(api.Pauses{Pauses: []api.Pause{pause}})
+			}))
+			code, _, errs := lockctl(t, addr, c.args+" --wait")
+			if code != 0 || strings.Count(errs, "cannot finish") != c.waiters || !strings.Contains(errs, c.advice) {
+				t.Errorf("got status %d and %q", code, errs)
+			}
+		})
 	}
 }
