@@ -56,3 +56,15 @@ func TestAgentServesClients(t *testing.T) {
 	must(t, lead.Start())
 	ready(t, f)
 }
+
+func TestStaleReadWithoutALeaderPointsFromAnAgentToAServer(t *testing.T) {
+	t.Parallel()
+	f := start(t, farm.Options{Servers: 2, Agents: 1})
+	u := newUser(t, f)
+	server, agent := f.Nodes[1], f.Nodes[2]
+	f.Nodes[0].Kill()
+	for _, command := range []string{"locks --stale", "locks --stale --user ann", "snapshot save --stale backup"} {
+		u.until(agent, "lockctl --admin "+agent.Admin()+" "+command, "no leader.*; an agent has no copy of the table: run this command on a server")
+		u.shell(server).run("lockctl --admin "+server.Admin()+" "+command).expect(0, "")
+	}
+}

@@ -44,21 +44,30 @@ func (p *program) locksCommand() *cobra.Command {
 			}
 			p.findAdminSocket(cmd, sameNode) // the admin socket also shows the locks that lock rules hide
 			if host != "" || user != "" {
-				return p.showLocksOf(cmd.Context(), q, host, user)
+				return adviseServer(p.showLocksOf(cmd.Context(), q, host, user), stale)
 			}
 			t, err := show(cmd, p, with((*admin.Client).Locks, q), func(t api.Locks) { p.printLocks(t, notHeld) })
 			if err == nil && len(args) == 1 && !stale && !p.json && len(t.Holds)+len(t.Waiters) == 0 {
 				p.noteInnerStar(parsePattern(lock))
 				p.suggestLock(cmd.Context(), lock)
 			}
-			return err
+			return adviseServer(err, stale)
 		},
 	}
 	c.Flags().StringVar(&lock, "lock", "", "show only the lock with exactly this `name`")
 	c.Flags().StringVar(&host, "host", "", "show only the holds and waiters of the host with this `name`")
 	c.Flags().StringVar(&user, "user", "", "show only the holds and waiters of the user with this `name`")
-	c.Flags().BoolVar(&stale, "stale", false, "show this node's copy of the table, even if it is out of date because there is no leader")
+	c.Flags().BoolVar(&stale, "stale", false, "show this server's copy of the table, even if it is out of date because there is no leader")
 	return c
+}
+
+// adviseServer adds advice to the error of a read with --stale. Only an agent needs a leader for such a read.
+func adviseServer(err error, stale bool) error {
+	answer, ok := errors.AsType[*admin.StatusError](err)
+	if stale && ok && strings.Contains(answer.Message, "no leader") {
+		return fmt.Errorf("%w; an agent has no copy of the table: run this command on a server, or name one with --addr", err)
+	}
+	return err
 }
 
 // showLocksOf shows the holds and waiters of a host, a user, or both.

@@ -82,7 +82,7 @@ func oneFile(cmd *cobra.Command, args []string) error {
 func (p *program) download(ctx context.Context, stale bool) (backup.Header, *fsm.Machine, error) {
 	body, err := ask(ctx, p, with((*admin.Client).Snapshot, stale))
 	if err != nil {
-		return backup.Header{}, nil, err
+		return backup.Header{}, nil, adviseServer(err, stale)
 	}
 	defer body.Close()
 	h, table, err := backup.Read(body)
