@@ -126,6 +126,16 @@ func (s *slotSet) has(number uint32) bool {
 	return int(number/64) < len(s.words) && s.words[number/64]&(1<<(number%64)) != 0
 }
 
+// countMissing returns how many of the numbers are not in the set.
+func (s *slotSet) countMissing(numbers []uint32) (n uint32) {
+	for _, number := range numbers {
+		if !s.has(number) {
+			n++
+		}
+	}
+	return n
+}
+
 // appendFree appends the lowest n numbers that are neither in the set nor avoided.
 func (s *slotSet) appendFree(dst []uint32, n int, avoided schema.SlotList) []uint32 {
 	for s.full < len(s.words) && s.words[s.full] == math.MaxUint64 {

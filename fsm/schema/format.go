@@ -35,6 +35,7 @@ import (
 //     results without a job name before all others. Also Acquire.PublicID, Dismiss.Stated and Output.Key.
 //     Also the rules for nested requests in capped and fair pools: see formatNestedPools.
 //     Also the rule of [FormatAwayCalls].
+//     Also portions and rounds that leave out idle stopped slots.
 const LatestFormat = 15
 
 // OldestFormat is the lowest format in which a cluster serves, and which every node must know. The table still

@@ -34,7 +34,7 @@ func teamLines(why api.Why, yours func(owner string) bool) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s demands a time limit of at most %s", lock, Duration(why.MaxHold)))
 	}
 	if why.Portion > 0 {
-		lines = append(lines, fmt.Sprintf("%s is a fair pool: a job is deferred while its user has %d of its slots running or in line", lock, why.Portion))
+		lines = append(lines, fmt.Sprintf("%s is a fair pool: a job is deferred while its user has at least %d of its slots running or in line", lock, why.Portion))
 	}
 	own := slices.DeleteFunc(slices.Clone(why.Waiters), func(w api.Waiter) bool { return !yours(transport.FromUTF8(w.Owner)) })
 	if i := slices.IndexFunc(own, func(w api.Waiter) bool { return WaitsForTurn(why, w) }); i >= 0 {
