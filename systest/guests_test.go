@@ -37,7 +37,7 @@ func TestGuestsOfAJob(t *testing.T) {
 			guest.want(76, "(?s).*the job that this command belongs to has ended.*")
 			next.want(0, "guest\n")
 			if lock == "once" {
-				u.start(at, "lockersh --lock once --once 1h echo ran; lockctl runs once").want(0, `(?s)lockersh: skipped: [^\n]*status 3; [^\n]*\n[A-Z].*\b3\b.*`)
+				u.start(at, "lockersh --lock once --once 1h echo ran; lockctl runs once").want(0, `(?s)lockersh: skipped: [^\n]*status 3\n[A-Z].*\b3\b.*`)
 			}
 		})
 	}

@@ -21,7 +21,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 
 	test("once", func(u *user) {
 		u.start(c, "lockersh --lock once --once 1h 'echo ran; exit 3'").want(3, "ran\n")
-		u.start(a, "lockersh --lock once --once 1h echo twice").want(3, "lockersh: skipped: .* has failed with status 3; .*\n")
+		u.start(a, "lockersh --lock once --once 1h echo twice").want(3, "lockersh: skipped: .* has failed with status 3\n")
 		u.start(b, "lockersh --lock once --once 1h --verbose echo twice").want(3, "lockersh: skipped: "+owner(c)+" .*\n")
 		u.start(b, "lockersh --lock once echo by hand").want(0, "by hand\n")
 		u.start(c, "lockctl runs once").want(0, fmt.Sprintf(`HOST .*\n%s\S* +20\S+ \S+ +\S+s +0 +- +\d+ +\S+_ann +-\n%s\S* .* 3 +yes +\d+ .*\n`, b.Hostname(), c.Hostname()))

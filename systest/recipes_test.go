@@ -72,7 +72,7 @@ morning() { rm date; hash -r; }
 			"alert", "job() {\n" + cronCommand(job[0]) + "}\ncheck() {\n" + cronCommand(check[0]) + `}
 			check; >fail; job; job; check | head -1; rm fail
 			lockersh --lock nightly --log nightly.log -- ./nightly; until check >/dev/null 2>&1; do sleep 0.1; done; check; cat runs`,
-			`^NOT OK: no such job has a result.*\nlockctl: alert, .* on \S+: exit 1; .*\nlast line\nlockersh: skipped: .*status 1; .*\nlockctl: alert, .*\nlast line\n(lockctl: .*\n)*NOT OK: 1 of 1 .*\n(lockctl: .*\n)*(./nightly\n){2}$`,
+			`^NOT OK: no such job has a result.*\nlockctl: alert, .* on \S+: exit 1; .*\nlast line\nlockersh: skipped: .*status 1\nlockctl: alert, .*\nlast line\n(lockctl: .*\n)*NOT OK: 1 of 1 .*\n(lockctl: .*\n)*(./nightly\n){2}$`,
 		},
 		{
 			"missed", "job() {\n" + cronCommand(missed[0]) + `}
@@ -187,16 +187,15 @@ func TestRecipesMailTheOutputOfTheirOwnJob(t *testing.T) {
 	}
 }
 
-func TestAdvisedRerunCountsForTheWindow(t *testing.T) {
+func TestOnlyARerunWithOnceCountsForTheWindow(t *testing.T) {
 	d := newResultsDesk(t)
-	for i, options := range []string{"", "--once-retry"} {
-		job := fmt.Sprintf("lockersh --lock bill%d --job bill --once 11h ", i)
-		d.expect(3, "^$", job+options+" 'exit 3'")
-		d.expect(3, "status 3; to rerun the job by hand, add --once-retry\n$", job+"echo charged")
-		d.expect(3, "add --once-retry, and leave out --exec\n$", job+"--exec echo charged")
-		d.expect(0, "^charged\n$", job+"--once-retry echo charged")
-		d.expect(0, "^$", job+options+" echo charged; lockctl jobs --check --quiet")
-	}
+	const job, once = "lockersh --lock bill --job bill ", "--once 11h "
+	d.expect(3, "^$", job+once+"'exit 3'")
+	d.expect(0, "^repaired\n$", job+"echo repaired")
+	d.expect(3, "has failed with status 3\n$", job+once+"echo again")
+	d.expect(0, "^rerun\n$", job+once+"--once-retry echo rerun")
+	d.expect(0, "^$", job+once+"echo again")
+	d.expect(0, "^$", job+once+"--once-retry echo again; lockctl jobs --check --quiet")
 }
 
 func TestRecipeRetriesErrorsButNotCancellations(t *testing.T) {
@@ -250,7 +249,7 @@ func TestRecipeStopsAScheduleAfterAFailure(t *testing.T) {
 	d.expect(0, "", `sed -i 's|/usr/local/bin|.|; s/10m/0.1/' cron; printf '#!/bin/sh\necho run; ./work\n' >billing; chmod +x billing`)
 	const nextDay = "sleep 0.2; sh cron"
 	d.expect(0, "^run\n$", "sh cron")
-	for _, resume := range []string{"sh resume", "lockersh --lock billing --job billing --once 0.1 --once-retry --try -- ./billing"} {
+	for _, resume := range []string{"sh resume", "lockersh --lock billing --job billing -- ./billing"} {
 		d.expect(1, "^run\n$", ">fail; "+nextDay)
 		d.expect(1, "billing is not started. NOT OK: 1 of 1", "rm fail; "+nextDay)
 		d.expect(0, "", resume)

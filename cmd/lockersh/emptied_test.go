@@ -62,7 +62,7 @@ func TestSkippedCallEndsWithTheStatusOfItsJobsRun(t *testing.T) {
 		once --job a 'exit 3'; once --job b echo ran; once --job a echo again; once --job b echo again`
 	out, err := script(t, "sh", text).CombinedOutput()
 	before, after, _ := strings.Cut(string(out), "lockersh: skipped: ")
-	if err != nil || before != "3\nran\n0\n" || !strings.HasSuffix(after, "has failed with status 3; to rerun the job by hand, add --once-retry\n3\n0\n") {
+	if err != nil || before != "3\nran\n0\n" || !strings.HasSuffix(after, "has failed with status 3\n3\n0\n") {
 		t.Errorf("got %q, %v", out, err)
 	}
 }
