@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
-	"github.com/lockerd/lockerd/internal/holding/outer"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -217,7 +216,9 @@ func (c *Client) Do(ctx context.Context, name string, work func(ctx context.Cont
 // Lock waits for the lock. ctx limits only the wait. After an error, the caller holds nothing.
 //
 // Lock returns [ErrDeadlock] if it would wait for a Hold of this Client from which ctx comes, or for a
-// lockersh that runs this program. See [Reentrant].
+// lockersh that runs this program. See [Reentrant]. That includes a wait for the slots of such a hold, and
+// a cycle through other programs, in which one call fails. A goroutine that the holder does not wait for
+// needs a context that does not come from the Hold; [context.WithoutCancel] is not enough.
 func (c *Client) Lock(ctx context.Context, name string, options ...Option) (*Hold, error) {
 	h, err := c.take(ctx, name, options)
 	if err != nil {
@@ -242,12 +243,15 @@ func (c *Client) take(ctx context.Context, name string, options []Option) (*Hold
 	if !c.admit() {
 		return nil, ErrClosed
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
+	wait, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
-	holds := outer.Current(os.Getenv(outer.Variable))
-	o.nameOuterHolds(holds, cancel)
-	h, err := c.obtain(ctx, &o, holds)
+	n := c.nestingOf(ctx)
+	n.declare(&o, cancel)
+	h, err := c.obtain(wait, &o, n)
+	if errors.Is(err, ErrDeadlock) {
+		err = n.advise(err, c.reentrantHelps(ctx, &o, n))
+	}
 	if err != nil {
 		c.active.done()
 	}
@@ -255,17 +259,14 @@ func (c *Client) take(ctx context.Context, name string, options []Option) (*Hold
 }
 
 // obtain borrows a hold if it may, and otherwise asks the cluster for one.
-func (c *Client) obtain(ctx context.Context, o *Options, holds []outer.Hold) (*Hold, error) {
+func (c *Client) obtain(ctx context.Context, o *Options, n nesting) (*Hold, error) {
 	if o.reentrant {
-		if h := c.borrowOwn(ctx, o); h != nil {
-			return h, nil
-		}
-		h, err := c.borrowOuter(ctx, o, holds)
+		h, err := c.borrow(ctx, o, n)
 		if h != nil || err != nil {
 			return h, err
 		}
 	}
-	if err := c.checkNesting(ctx, o); err != nil {
+	if err := n.check(o); err != nil {
 		return nil, err
 	}
 	l := c.base.sibling(*o)
@@ -294,7 +295,7 @@ func (c *Client) terms(name string, options []Option) (Options, error) {
 	switch {
 	case o.alternatives && o.All:
 		return o, errors.New("the option Or excludes And and TakeFrom")
-	case o.reentrant && (o.Slots > 0 || o.Take > 0 || o.Amounts != nil || o.Ticket != "" || o.Once > 0):
+	case o.reentrant && !o.allowsReentrant():
 		return o, errors.New("the option Reentrant excludes Slots, Take, TakeFrom, Ticket and Once")
 	}
 	err := o.validate()

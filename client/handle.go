@@ -22,6 +22,7 @@ type Hold struct {
 	client *Client
 	locker *Locker // nil if the hold is borrowed: see Reentrant
 	lender *Hold   // nil unless the hold is borrowed from another Hold
+	parent *Hold   // the innermost Hold of the context in which this one was taken, or nil
 	grant  Grant
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -32,11 +33,8 @@ type Hold struct {
 	err      error         // the result of the release
 }
 
-// holdKey finds a Hold in its context.
-type holdKey struct {
-	client *Client
-	name   string
-}
+// holdKey finds the innermost Hold of a Client in a context.
+type holdKey struct{ client *Client }
 
 func (c *Client) newHold(l *Locker) *Hold {
 	grant := l.current.Load()
@@ -56,10 +54,8 @@ func (h *Hold) begin(parent context.Context, closed func()) {
 		go h.watchBorrowed(closed)
 		return
 	}
-	for _, name := range h.grant.Locks {
-		parent = context.WithValue(parent, holdKey{h.client, name}, h)
-	}
-	h.ctx, h.cancel = context.WithCancelCause(parent)
+	h.parent, _ = parent.Value(holdKey{h.client}).(*Hold)
+	h.ctx, h.cancel = context.WithCancelCause(context.WithValue(parent, holdKey{h.client}, h))
 	go h.watch(h.locker.Lost(), closed)
 }
 
@@ -171,11 +167,14 @@ func (h *Hold) releaseOnce(exit transport.Exit) {
 	}
 }
 
-// excludes reports whether a request with the options o can get a lock of h only after the end of h.
+// excludes reports whether a request with the options o can get a lock only after the end of h. If both
+// use slots, only the cluster knows whether there is room.
 func (h *Hold) excludes(name string, o *Options) bool {
+	own := &h.locker.opts
 	_, wantsPart := o.Amounts[name]
-	compatible := h.locker.opts.Shared && o.Shared || o.Ticket != "" || h.holdsPart(name) && (wantsPart || o.Slots > 1 || o.Take > 0)
-	return h.locker.Locked() && !compatible
+	bothUseSlots := (own.Slots > 0 || h.holdsPart(name)) && (wantsPart || o.Slots > 0 || o.Take > 0)
+	compatible := own.Shared && o.Shared || o.Ticket != "" || bothUseSlots
+	return slices.Contains(h.grant.Locks, name) && !compatible
 }
 
 // covers reports whether h has all that a request without slots wants of a lock.

@@ -3,9 +3,11 @@ package client
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/lockerd/lockerd/internal/holding/outer"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // Reentrant uses a hold that the caller already has, instead of returning [ErrDeadlock]: the Hold from which
@@ -24,11 +26,31 @@ func (o *Options) wanted() int {
 	return 1
 }
 
-// checkNesting returns ErrDeadlock if the request would wait for the holds from which ctx comes.
-func (c *Client) checkNesting(ctx context.Context, o *Options) error {
+// enclosing returns the Holds from which ctx comes and which still last, the innermost first.
+func (c *Client) enclosing(ctx context.Context) (holds []*Hold) {
+	for h, _ := ctx.Value(holdKey{c}).(*Hold); h != nil; h = h.parent {
+		if !h.released.Load() && h.locker.Locked() {
+			holds = append(holds, h)
+		}
+	}
+	return holds
+}
+
+// nesting has the holds that cannot end while a request waits.
+type nesting struct {
+	own      []*Hold      // see Client.enclosing
+	lockersh []outer.Hold // the outermost first
+}
+
+func (c *Client) nestingOf(ctx context.Context) nesting {
+	return nesting{c.enclosing(ctx), outer.Current(os.Getenv(outer.Variable))}
+}
+
+// check returns ErrDeadlock if the program's own holds certainly exclude the request.
+func (n nesting) check(o *Options) error {
 	left := len(o.Locks)
 	for _, name := range o.Locks {
-		if h, ok := ctx.Value(holdKey{c, name}).(*Hold); ok && !o.Try && h.excludes(name, o) {
+		if !o.Try && slices.ContainsFunc(n.own, func(h *Hold) bool { return h.excludes(name, o) }) {
 			left--
 		}
 		if left < o.wanted() {
@@ -38,26 +60,65 @@ func (c *Client) checkNesting(ctx context.Context, o *Options) error {
 	return nil
 }
 
-// nameOuterHolds lets the cluster see whether the request waits for the program's own lockersh, and then
+// declare names the holds in the request, so that the cluster can find a cycle through them. Such a cycle
 // calls fail.
-func (o *Options) nameOuterHolds(holds []outer.Hold, fail context.CancelCauseFunc) {
-	for _, h := range holds {
+func (n nesting) declare(o *Options, fail context.CancelCauseFunc) {
+	for _, h := range n.lockersh {
 		o.Inside = append(o.Inside, h.Outer)
 	}
-	if len(holds) > 0 {
-		o.Hooks.Deadlock = func(cycle string) {
-			fail(fmt.Errorf("%w: %s; this program runs below lockersh: take each lock in one place, or use client.Reentrant", ErrDeadlock, cycle))
-		}
+	for _, h := range slices.Backward(n.own) {
+		o.Inside = append(o.Inside, transport.Outer{Fence: h.grant.Fence, ID: h.grant.ID})
+	}
+	o.Inside = o.Inside[max(0, len(o.Inside)-transport.MaxInside):]
+	if len(o.Inside) > 0 {
+		o.Hooks.Deadlock = func(cycle string) { fail(fmt.Errorf("%w: %s", ErrDeadlock, cycle)) }
 	}
 }
 
-// borrowOwn returns a part of a Hold from which ctx comes, or nil if none covers the request.
-func (c *Client) borrowOwn(ctx context.Context, o *Options) *Hold {
+// advise adds a remedy to an ErrDeadlock.
+func (n nesting) advise(err error, reentrantHelps bool) error {
+	remedy := "take all the locks and slots that the work needs in one call"
+	if len(n.lockersh) > 0 {
+		remedy = "this program runs below lockersh: " + remedy
+	}
+	if reentrantHelps {
+		remedy += ", or use client.Reentrant"
+	}
+	return fmt.Errorf("%w; %s", err, remedy)
+}
+
+// allowsReentrant reports whether the other options can be combined with Reentrant.
+func (o *Options) allowsReentrant() bool {
+	return o.Slots == 0 && o.Take == 0 && o.Amounts == nil && o.Ticket == "" && o.Once == 0
+}
+
+// reentrantHelps reports whether the request would succeed with Reentrant.
+func (c *Client) reentrantHelps(ctx context.Context, o *Options, n nesting) bool {
+	if o.reentrant || !o.allowsReentrant() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	h, _ := c.borrow(ctx, o, n) // after an error, the other remedy is enough
+	return h != nil
+}
+
+// borrow returns a part of an enclosing hold, or nil if none covers the request.
+func (c *Client) borrow(ctx context.Context, o *Options, n nesting) (*Hold, error) {
+	if h := c.borrowOwn(o, n.own); h != nil {
+		return h, nil
+	}
+	return c.borrowOuter(ctx, o, n.lockersh)
+}
+
+// borrowOwn is borrow for the program's own holds. It prefers the earlier locks of the request.
+func (c *Client) borrowOwn(o *Options, holds []*Hold) *Hold {
 	for _, name := range o.Locks {
-		h, ok := ctx.Value(holdKey{c, name}).(*Hold)
-		if !ok || !h.locker.Locked() {
+		i := slices.IndexFunc(holds, func(h *Hold) bool { return h.covers(name, o) })
+		if i < 0 {
 			continue
 		}
+		h := holds[i]
 		locks := slices.DeleteFunc(slices.Clone(o.Locks), func(name string) bool { return !h.covers(name, o) })
 		if len(locks) >= o.wanted() {
 			return &Hold{client: c, lender: h, grant: Grant{Locks: locks[:o.wanted()], Fence: h.Fence()}}
