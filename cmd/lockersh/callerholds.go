@@ -78,7 +78,7 @@ func (s *runState) watchEnclosing(ctx context.Context, l *client.Locker) {
 	}
 	if len(blocked) > 0 && len(s.locker.Locks)-len(blocked) < s.wantedNames(blocker.inSlots()) {
 		s.session.emit(event{Event: "nested", Message: fmt.Sprintf("this call waits for %s, which its own thread or async context holds; if the outer work waits for this call, %s",
-			showNames(blocked), s.selfWaitRemedy(blocker, len(blocked)))})
+			showNames(blocked), s.selfWaitRemedy(ctx, s.enclosing))})
 	}
 }
 

@@ -207,12 +207,41 @@ func reenter(s *runState) (code int, err error) {
 	return s.runLocked()
 }
 
-// selfWaitRemedy says how to avoid the wait for the outer hold h, which has so many of the wanted locks.
-func (s *runState) selfWaitRemedy(h outerHold, held int) string {
-	if held == len(s.locker.Locks) && s.fitsInto(h) && (!s.opt.Reentrant || s.opt.Ticket != "") && s.locker.Once == 0 && s.opt.Process == 0 && s.batch == nil {
+// adviceTime limits the queries that only choose the advice of a message.
+const adviceTime = 5 * time.Second
+
+// selfWaitRemedy says how to avoid the wait for one of these outer holds.
+func (s *runState) selfWaitRemedy(ctx context.Context, holds []outerHold) string {
+	switch {
+	case s.reentrantHelps(ctx, holds):
 		return "use --reentrant"
+	case s.divides() || s.locker.Slots > 0:
+		return "take all that the job needs in one call only"
 	}
 	return "take the lock in one call only"
+}
+
+// reentrantHelps reports whether --reentrant would let this call run under one of the holds. The innermost
+// hold with a wanted lock decides, because a part of a hold further out might wait for it.
+func (s *runState) reentrantHelps(ctx context.Context, holds []outerHold) bool {
+	needsOwnHold := s.locker.Once != 0 || s.opt.Guests || s.opt.Ticket != "" || s.opt.Process != 0 || s.batch != nil
+	dividesSavedJob := s.divides() && slices.ContainsFunc(s.outer, func(h outerHold) bool { return h.saved })
+	if s.opt.Reentrant || needsOwnHold || dividesSavedJob {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, adviceTime)
+	defer cancel()
+	for _, h := range slices.Backward(holds) {
+		held, err := s.locksHeldBy(ctx, h)
+		if err != nil {
+			return false
+		}
+		if len(held) > 0 {
+			g, err := s.shareOf(ctx, h)
+			return err == nil && g != nil && s.fitsInto(h)
+		}
+	}
+	return false
 }
 
 // proofPause is the time between two calls of job.WaitsForUs. Two equal, non-empty results in a row
@@ -231,16 +260,15 @@ func (s *runState) watchDeadlock(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	var held []string
 	i := slices.IndexFunc(s.outer, func(h outerHold) bool {
-		held, _ = s.locksHeldBy(ctx, h) // if this fails, the hold counts as having none of the locks
+		held, _ := s.locksHeldBy(ctx, h) // if this fails, the hold counts as having none of the locks
 		return len(s.locker.Locks)-len(held) < s.wantedNames(h.inSlots())
 	})
 	if i < 0 {
 		fmt.Fprintf(stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
 	}
-	remedy := s.selfWaitRemedy(s.outer[i], len(held))
+	remedy := s.selfWaitRemedy(ctx, s.outer)
 	if s.outer[i].token != "" { // with --reentrant, a call that is not awaited would run beside the outer work
 		remedy += " if the outer work waits for this call; otherwise make the call from another thread or async context"
 	}
