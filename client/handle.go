@@ -172,7 +172,7 @@ func (h *Hold) releaseOnce(exit transport.Exit) {
 func (h *Hold) excludes(name string, o *Options) bool {
 	own := &h.locker.opts
 	_, wantsPart := o.Amounts[name]
-	bothUseSlots := (own.Slots > 0 || h.holdsPart(name)) && (wantsPart || o.Slots > 0 || o.Take > 0)
+	bothUseSlots := h.holdsPart(name) && (wantsPart || o.Slots > 0 || o.Take > 0)
 	compatible := own.Shared && o.Shared || o.Ticket != "" || bothUseSlots
 	return slices.Contains(h.grant.Locks, name) && !compatible
 }
@@ -183,9 +183,9 @@ func (h *Hold) covers(name string, o *Options) bool {
 	return slices.Contains(h.grant.Locks, name) && !h.holdsPart(name) && !guestWithSlots && (o.Shared || !h.locker.opts.Shared)
 }
 
-// holdsPart reports whether h has only some slots of a lock.
+// holdsPart reports whether h may have only some slots of a lock. That includes Slots(1), because a stored count overrules it.
 func (h *Hold) holdsPart(name string) bool {
 	own := &h.locker.opts
 	_, named := own.Amounts[name]
-	return named || own.Slots > 1 || own.Slots == 0 && h.grant.Slots != nil && h.grant.Takes == nil
+	return named || own.Slots > 0 || h.grant.Slots != nil && h.grant.Takes == nil
 }

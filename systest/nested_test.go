@@ -25,7 +25,10 @@ func TestNestedGoCallsInStoredPools(t *testing.T) {
 	}{
 		{"stored", client.Take(2), client.Take(1), client.ErrDeadlock},
 		{"stored", client.Take(1), client.Take(1), nil},
-		{"stored", client.Slots(1), client.Slots(1), nil}, // the stored count wins
+		{"stored", client.Slots(1), client.Slots(1), nil},                   // the stored count wins
+		{"stored", client.Slots(1), client.Reentrant(), client.ErrDeadlock}, // one slot is not the whole lock
+		{"stored", client.Take(1), client.Reentrant(), client.ErrDeadlock},
+		{"stored", client.TakeFrom("stored", client.Amount{Take: 1, Slots: 1}), client.Reentrant(), client.ErrDeadlock},
 		{"unstored", client.Slots(1), client.Slots(1), client.ErrDeadlock},
 		{"capped", client.Take(2), client.Take(1), client.ErrDeadlock},
 		{"capped", client.Take(1), client.Take(1), nil},
