@@ -64,7 +64,7 @@ func TestStaleReadWithoutALeaderPointsFromAnAgentToAServer(t *testing.T) {
 	server, agent := f.Nodes[1], f.Nodes[2]
 	f.Nodes[0].Kill()
 	for _, command := range []string{"locks --stale", "locks --stale --user ann", "snapshot save --stale backup"} {
-		u.until(agent, "lockctl --admin "+agent.Admin()+" "+command, "no leader.*; an agent has no copy of the table: run this command on a server")
+		u.until(agent, "lockctl --admin "+agent.Admin()+" "+command, "no leader.*; if that node is an agent, it has no copy of the table: run this command on a server")
 		u.shell(server).run("lockctl --admin "+server.Admin()+" "+command).expect(0, "")
 	}
 }

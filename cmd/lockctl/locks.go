@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -64,8 +65,8 @@ func (p *program) locksCommand() *cobra.Command {
 // adviseServer adds advice to the error of a read with --stale. Only an agent needs a leader for such a read.
 func adviseServer(err error, stale bool) error {
 	answer, ok := errors.AsType[*admin.StatusError](err)
-	if stale && ok && strings.Contains(answer.Message, "no leader") {
-		return fmt.Errorf("%w; an agent has no copy of the table: run this command on a server, or name one with --addr", err)
+	if stale && ok && answer.Code == http.StatusServiceUnavailable {
+		return fmt.Errorf("%w; if that node is an agent, it has no copy of the table: run this command on a server, or name one with --addr", err)
 	}
 	return err
 }
