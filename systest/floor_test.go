@@ -67,7 +67,7 @@ func TestOldClusterIsUpgradedWithAMajorityOfItsServers(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, connect(t, f.Nodes[1].Client()).lock("bob", "new", grantTime))
+	must(t, connectWhenOpen(t, f.Nodes[1].Client()).lock("bob", "new", grantTime))
 
 	restartAs(t, late, old)
 	for _, n := range []*farm.Node{agent, late} {
@@ -98,7 +98,7 @@ func TestNewNodeStopsInAnOldClusterAndCanGoBack(t *testing.T) {
 		if log := n.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {
 			t.Fatalf("%s has ended with %d; want 78, and the steps in one line:\n%s", n.Name, status, log)
 		}
-		must(t, connect(t, leader(t, f).Client()).lock("bob", "without "+n.Name, grantTime))
+		must(t, connectWhenOpen(t, leader(t, f).Client()).lock("bob", "without "+n.Name, grantTime))
 
 		restartAs(t, n, old)
 		ready(t, f)
@@ -116,7 +116,7 @@ func TestNewLeaderWithoutAnUpgradedMajorityKeepsTheOldFormat(t *testing.T) {
 	before := keptHold(t, ahead)
 	behind.Kill()
 	testwait.Within(t, grantTime, "an entry that "+behind.Name+" lacks", func() error {
-		return connect(t, ahead.Client()).lock("bob", "later", grantTime)
+		return connectWhenOpen(t, ahead.Client()).lock("bob", "later", grantTime)
 	})
 	f.Nodes[2].Kill()
 	restartAs(t, ahead, lockerd) // only this server can win the election

@@ -83,13 +83,7 @@ func TestServerWithoutAQuorumTurnsClientsAway(t *testing.T) {
 
 	must(t, dead[0].Start())
 	ready(t, f)
-	testwait.Within(t, grantTime, "new connections", func() error {
-		w, err := dial(survivor.Client())
-		if err == nil {
-			err = w.Close()
-		}
-		return err
-	})
+	must(t, connectWhenOpen(t, survivor.Client()).Close())
 	// The client that was queued before the quorum was lost is still in the queue.
 	must(t, holder.unlock("holder", "one", grantTime))
 	must(t, queued.grant("queued", grantTime))

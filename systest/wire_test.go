@@ -52,6 +52,17 @@ func connect(t *testing.T, addr string) *wire {
 	return w
 }
 
+// connectWhenOpen is for a node that has been without a leader. Its port opens a moment after the election.
+func connectWhenOpen(t *testing.T, addr string) (w *wire) {
+	t.Helper()
+	testwait.Within(t, grantTime, "the client port "+addr, func() (err error) {
+		w, err = dial(addr)
+		return err
+	})
+	t.Cleanup(func() { _ = w.Close() })
+	return w
+}
+
 func (w *wire) send(format string, args ...any) error {
 	_, err := fmt.Fprintf(w, format, args...)
 	return err
