@@ -51,6 +51,13 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 				}
 				return found != 0
 			})
+			// CRIU fails, for the moment, if a process such as echo ends while it stops the job.
+			testwait.Until(t, "all processes of the job to sleep", func() bool {
+				return !slices.ContainsFunc(tree(cmd.Process.Pid), func(pid int) bool {
+					stat, err := procfs.Read(pid)
+					return err != nil || stat.State != 'S'
+				})
+			})
 			target := Tree(cmd.Process.Pid)
 			if want != "" && !outside {
 				target = Single(found) // one process of the pipeline
