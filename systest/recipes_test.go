@@ -179,11 +179,16 @@ func TestRecipeGivesEachCommandOneOfTheSchedulersGPUs(t *testing.T) {
 func TestRecipesMailTheOutputOfTheirOwnJob(t *testing.T) {
 	d := newResultsDesk(t)
 	lines := regexp.MustCompile(`lockctl logs (\w+)[-\w ]*`)
+	var calls [][]string
 	for _, page := range append(recipePages(t), cronPage) {
-		for _, m := range lines.FindAllStringSubmatch(string(must1(os.ReadFile(page))(t)), -1) {
-			d.expect(0, "\nmine\n$", fmt.Sprintf(`lockersh --lock %s --job %[1]s --log log 'echo mine; false' ||
-				lockersh --lock %[1]s --job other --log log echo other; %s`, m[1], strings.TrimSuffix(m[0], " 2")))
-		}
+		calls = append(calls, lines.FindAllStringSubmatch(string(must1(os.ReadFile(page))(t)), -1)...)
+	}
+	if len(calls) == 0 {
+		t.Fatal("no recipe calls lockctl logs")
+	}
+	for _, m := range calls {
+		d.expect(0, "\nmine\n$", fmt.Sprintf(`lockersh --lock %s --job %[1]s --log log 'echo mine; false' ||
+			lockersh --lock %[1]s --job other --log log echo other; %s`, m[1], strings.TrimSuffix(m[0], " 2")))
 	}
 }
 
