@@ -61,6 +61,11 @@ def wait_for(condition):
         time.sleep(0.005)
 
 
+def count_threads():
+    """On Linux, this also counts the threads that have yet to run their first line, or have run their last."""
+    return len(os.listdir("/proc/self/task") if sys.platform == "linux" else sys._current_frames())
+
+
 def in_thread(function):
     future = Future()
 

@@ -105,5 +105,5 @@ class Forks(Case):
                     run = slow.{method}
                     slow.{method} = lambda *args: (run(*args), time.sleep(0.5))
                     {statement}
-                    print(len(os.listdir("/proc/self/task")), flush=True)""")
+                    print(support.count_threads(), flush=True)""")
                 self.assertEqual(program.stdout.readline(), "1\n")

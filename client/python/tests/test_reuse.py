@@ -309,17 +309,23 @@ class Processes(ReuseCase):
             self.assertEqual(program.communicate(timeout=PATIENCE)[0], "False\nTrue\n")
 
     def test_idle_threads_end_before_the_interpreter(self) -> None:
-        # Up to Python 3.13, a thread that woke later would abort a program that has no free descriptor.
-        program = self.patient_program("""
-            import atexit
-            support.private("_Tie").begin = lambda *_: ""  # as for a reservation
-            with support.tuned(_TICK=support.PATIENCE):
-                lockerd.Lock(name)(os.getpid)()
-                support.wait_for(lambda: support.private("_spares"))
-                time.sleep(0.1)  # both threads fall asleep
-                atexit._run_exitfuncs()
-                print(len(sys._current_frames()))""")
-        self.assertEqual(program.communicate(timeout=PATIENCE)[0], "1\n")
+        # Up to Python 3.13, a thread that woke later could crash the program.
+        use, end = "lockerd.Lock(name)(os.getpid)()", "atexit._run_exitfuncs()"
+        slow_start = "real = _thread.start_new_thread; _thread.start_new_thread = "
+        slow_start += "lambda function, args: real(lambda: (time.sleep(0.2), function(*args)), ())"
+        for steps in (
+            (use, end),
+            (use, "time.sleep(0.1)", end),  # the threads fall asleep
+            (slow_start, use, end),
+            ("lockerd.holders(name)", end),
+            ("lock = lockerd.Lock(name); lock.acquire()", end, "lock.release()"),  # as in a later exit handler
+        ):
+            program = self.patient_program(f"""
+            import _thread, atexit
+            with support.tuned(_TICK=2 * support.PATIENCE):
+                {"; ".join(steps)}
+                print(support.count_threads())""")
+            self.assertEqual(program.communicate(timeout=PATIENCE)[0], "1\n", steps)
 
     def test_socket_without_an_inode_is_used_again(self) -> None:
         private("_idle").close()

@@ -14,8 +14,8 @@ from ._descriptors import _Descriptor
 from ._errors import _log
 from ._idle import _idle
 from ._request import _Request, _requests
-from ._threads import _begin_fork, _end_fork, _end_idle_threads, _forget_threads
-from ._tie import _disown_ties, _Family, _ties_for_worker
+from ._threads import _await_last_thread, _begin_exit, _begin_fork, _end_fork, _forget_threads, _is_exiting, _is_green
+from ._tie import _disown_ties, _end_idle_ties, _Family, _ties_for_worker
 
 _MAX_PASSED = 100  # anchors for one worker, and as many descriptors of ties; a fork server takes about 250
 
@@ -106,7 +106,10 @@ def _watch_workers() -> None:
 def _close_idle() -> None:
     _notice_fork()
     _idle.end()
-    _end_idle_threads()
+    _begin_exit()
+    if _is_exiting():
+        _end_idle_ties()
+    _await_last_thread(lambda: _requests or _is_green())
     for conn in _connections.copy():
         conn.detach_if_closed()
     for request in [*_inherited, *_requests.copy()]:

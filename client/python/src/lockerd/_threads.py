@@ -50,9 +50,23 @@ def _is_uwsgi_master() -> bool:
     return worker_id is not None and worker_id() == 0
 
 
+def _is_exiting() -> bool:
+    """Reports whether the program runs its last exit handlers, after which Python ends each thread that wakes.
+
+    That can crash the program. The thread frees its part of OpenSSL while the main thread frees all of OpenSSL,
+    and pthread_exit aborts without a free descriptor. Greenlets are safe.
+    """
+    return _exiting[0] and not sys.is_finalizing() and not _is_green()
+
+
+def _must_end_threads() -> bool:
+    """Reports whether a call must wait for the end of its threads."""
+    return _is_uwsgi_master() or _is_exiting()
+
+
 def _may_leave_threads() -> bool:
     """Reports whether a thread may go on after a call. A uWSGI worker without threads would run it only in requests."""
-    return not _is_uwsgi_master() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
+    return not _must_end_threads() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
 
 
 def _start_thread(function: Callable[..., object], *args: object) -> None:
@@ -84,16 +98,10 @@ def _ring(bell: _thread.LockType | threading.Lock) -> None:
         pass
 
 
-def _end_idle_threads() -> None:
-    """Is for the exit. Python ends a thread that wakes later by pthread_exit, which aborts without a free descriptor."""
+def _begin_exit() -> None:
     _exiting[0] = True
-    bells = _resting.copy()
-    for bell in bells:
+    for bell in _resting.copy():
         _ring(bell)
-    for _ in _until(lambda: not _resting, time.monotonic() + _TICK):
-        time.sleep(_FORK_POLL)
-    if bells:
-        _await_quiet_threads()
 
 
 class _Spare:
@@ -122,7 +130,7 @@ class _Spare:
 
 def _start_work(function: Callable[[], object]) -> None:
     """Runs a function in a spare thread, or else in a new one. A new one becomes a spare afterwards."""
-    if _is_green() or _is_uwsgi_master() or sys.is_finalizing():  # greenlets are cheap
+    if _is_green() or _must_end_threads() or sys.is_finalizing():  # greenlets are cheap
         _start_thread(function)
         return
     with contextlib.suppress(IndexError):
@@ -211,7 +219,14 @@ def _await_quiet_threads() -> None:
 
 def _await_last_thread(is_needed: Callable[[], object]) -> None:
     """Waits until all threads of this client have ended, or until is_needed says that one has further work."""
-    for _ in _until(lambda: not _started or is_needed(), time.monotonic() + _PATIENCE):
+    exiting = _is_exiting()
+
+    def have_ended() -> bool:
+        # An exit does not wait for a lookup that hangs. Its thread has not used OpenSSL.
+        hanging = sum(end < time.monotonic() for end in _delaying.copy().values()) if exiting else 0
+        return not _resting and (len(_started) <= hanging or bool(is_needed()))
+
+    for _ in _until(have_ended, time.monotonic() + (_TICK if exiting else _PATIENCE)):
         time.sleep(_FORK_POLL)
     _await_quiet_threads()
 

@@ -24,7 +24,7 @@ from ._descriptors import _Descriptor
 from ._errors import Error, _log
 from ._host import _current_user
 from ._search import _Name, _Names
-from ._threads import _delaying_forks, _is_uwsgi_master, _start_thread
+from ._threads import _delaying_forks, _must_end_threads, _ring, _start_thread
 from ._times import _CONNECT_TIME, _STAGGER, _TICK
 
 _MAX_TIES = 8  # for one family
@@ -138,6 +138,8 @@ class _Family:
         self.watched = False  # a node watches the program
         self.ended = threading.Event()  # the thread has closed the ties
         self.mutex = threading.RLock()
+        self._bell = threading.Lock()  # wakes the thread if it has no tie to poll
+        self._bell.acquire()
         self._key, self._greeting = hashlib.sha256(secret).hexdigest()[:20], f"{process}tie {secret.hex()}"
         self._pid, self._began = os.getpid(), time.monotonic()
         self._requests, self._last_use = 0, self._began
@@ -229,6 +231,9 @@ class _Family:
             if self._uses:
                 return
             self._retired = True
+            for link in self._all_links():
+                link.wake(None, gently=False)
+        _ring(self._bell)
         self.ended.wait(2 * _TICK)
 
     def lend(self, use: _Tie, wanted: bool) -> _Descriptor | None:
@@ -300,7 +305,10 @@ class _Family:
                         break
                     seconds = self._step()
                 self._warn_if_untied()
-                _poll(list(self._all_links()), seconds)
+                if links := self._all_links():
+                    _poll(list(links), seconds)
+                else:
+                    self._bell.acquire(timeout=max(0, seconds))
         except (KeyboardInterrupt, SystemExit):  # see _Request.run
             _thread.start_new_thread(self.run, ())
             raise
@@ -481,7 +489,7 @@ class _Tie:
         family, self._family = self._family, None
         if family:
             family.leave(self)
-        if family and _is_uwsgi_master():
+        if family and _must_end_threads():
             family.end_if_idle()
         descriptor, self._lent = self._lent, None
         if descriptor is not None:
@@ -494,6 +502,11 @@ def _ties_for_worker(worker: object, room: int) -> list[int]:
     for family in _families.copy():
         copies += family.copy_estate(worker, room - len(copies))
     return copies
+
+
+def _end_idle_ties() -> None:
+    for family in _families.copy():
+        family.end_if_idle()
 
 
 def _disown_ties() -> list[_Family]:

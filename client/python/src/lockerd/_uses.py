@@ -19,7 +19,7 @@ from ._errors import Busy, Deadlock, Error, Lost, Unavailable, _log
 from ._request import _Request, _requests
 from ._signals import _block_like_program, _blocked_signals
 from ._terms import _MAX_INSIDE, _Call
-from ._threads import _await_last_thread, _is_green, _is_uwsgi_master, _ring, _start_work
+from ._threads import _await_last_thread, _is_green, _must_end_threads, _ring, _start_work
 from ._times import _ALARM_TIME, _PATIENCE, _SHORT_PATIENCE, _TICK, _until
 
 _serials = itertools.count(1)
@@ -85,11 +85,11 @@ class _Use:
             for seconds in steps:
                 bell.acquire(timeout=min(seconds, _TICK))
         finally:
-            if self.ended and _is_uwsgi_master():
+            if self.ended and _must_end_threads():
                 self._await_threads()
 
     def _await_threads(self) -> None:
-        """A thread still needs the interpreter for a moment after it has reported its end: see _is_uwsgi_master."""
+        """A thread still needs the interpreter for a moment after it has reported its end: see _must_end_threads."""
         for _ in _until(lambda: not self.request or self.request.is_settled(), time.monotonic() + _SHORT_PATIENCE):
             time.sleep(0.01)
         _await_last_thread(lambda: _requests)
