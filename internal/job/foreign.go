@@ -26,7 +26,7 @@ func (f *Foreign) WorkEnded() <-chan struct{} {
 		pause := time.Millisecond
 		for work := f.findWork(); len(work) > 0; work = f.findWork() {
 			// The kernel does not report a call of setsid(2). This look is much cheaper than a search.
-			for slices.ContainsFunc(work, f.works) {
+			for slices.ContainsFunc(work, f.isUnchanged) {
 				time.Sleep(pause)
 				pause = min(pause+pause/2, lastWorkLook)
 			}
@@ -37,16 +37,45 @@ func (f *Foreign) WorkEnded() <-chan struct{} {
 // lastWorkLook is the longest time between two looks of WorkEnded.
 const lastWorkLook = 250 * time.Millisecond
 
-// findWork leaves out the shepherd of a lockersh that is itself a daemon.
-func (f *Foreign) findWork() []process {
-	found := f.descendants.find()
-	return slices.DeleteFunc(slices.Clone(found), func(p process) bool {
-		return !f.works(p) || isShepherd(p.pid) && slices.ContainsFunc(found, p.isChildOf)
-	})
+// A worker is a process with the reason why it counts as work.
+type worker struct {
+	pid  int
+	role workRole
 }
 
-func (f *Foreign) works(p process) bool {
-	return !hasEnded(p.pid) && (sessionOf(p.pid) == f.session || isShepherd(p.pid))
+type workRole int
+
+const (
+	noWork workRole = iota
+	inSession
+	innerShepherd
+)
+
+// findWork leaves out a shepherd while its lockersh lives, because that may be a daemon.
+func (f *Foreign) findWork() (work []worker) {
+	found := f.descendants.find()
+	for _, p := range found {
+		role := f.roleOf(p.pid)
+		if role == inSession || role == innerShepherd && !slices.ContainsFunc(found, p.isChildOf) {
+			work = append(work, worker{p.pid, role})
+		}
+	}
+	return work
+}
+
+// isUnchanged compares the role too: a search can meet a new shepherd before it has its name.
+func (f *Foreign) isUnchanged(w worker) bool { return f.roleOf(w.pid) == w.role }
+
+func (f *Foreign) roleOf(pid int) workRole {
+	switch {
+	case hasEnded(pid):
+		return noWork
+	case isShepherd(pid):
+		return innerShepherd
+	case sessionOf(pid) == f.session:
+		return inSession
+	}
+	return noWork
 }
 
 // closedAfter returns a channel that is closed when f has returned.
