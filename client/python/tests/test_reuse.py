@@ -313,19 +313,34 @@ class Processes(ReuseCase):
         use, end = "lockerd.Lock(name)(os.getpid)()", "atexit._run_exitfuncs()"
         slow_start = "real = _thread.start_new_thread; _thread.start_new_thread = "
         slow_start += "lambda function, args: real(lambda: (time.sleep(0.2), function(*args)), ())"
+        slow_end = "kind = support.private('_Request'); run = kind.run; kind.run = lambda r: (run(r), time.sleep(0.2))"
+        hold = "lock = lockerd.Lock(name); lock.acquire()"
         for steps in (
             (use, end),
             (use, "time.sleep(0.1)", end),  # the threads fall asleep
             (slow_start, use, end),
             ("lockerd.holders(name)", end),
-            ("lock = lockerd.Lock(name); lock.acquire()", end, "lock.release()"),  # as in a later exit handler
+            (slow_end, hold, end, "lock.release()"),  # as in a later exit handler
+            (slow_end, "asyncio.run(use_in_task(atexit._run_exitfuncs))"),
         ):
             program = self.patient_program(f"""
-            import _thread, atexit
+            import _thread, asyncio, atexit
+            async def use_in_task(work):
+                async with lockerd.Lock(name):
+                    work()
             with support.tuned(_TICK=2 * support.PATIENCE):
                 {"; ".join(steps)}
                 print(support.count_threads())""")
             self.assertEqual(program.communicate(timeout=PATIENCE)[0], "1\n", steps)
+
+    def test_exit_does_not_wait_for_a_thread_that_hangs(self) -> None:
+        program = self.patient_program("""
+            import threading
+            lockerd.Lock(name)(os.getpid)()
+            hangs = threading.Event()  # as on the file server of a certificate
+            support.private("_Family")._step = lambda _: (hangs.set(), time.sleep(10 * support.PATIENCE))
+            print(hangs.wait(support.PATIENCE))""")
+        self.assertEqual(program.communicate(timeout=PATIENCE)[0], "True\n")
 
     def test_socket_without_an_inode_is_used_again(self) -> None:
         private("_idle").close()

@@ -227,12 +227,16 @@ class _Family:
 
     def end_if_idle(self) -> None:
         """Does not keep the ties for later requests, and waits for the end of the thread."""
-        with self.mutex:
+        if not self.mutex.acquire(timeout=_TICK):  # the thread may hang on the file of a certificate
+            return
+        try:
             if self._uses:
                 return
             self._retired = True
             for link in self._all_links():
                 link.wake(None, gently=False)
+        finally:
+            self.mutex.release()
         _ring(self._bell)
         self.ended.wait(2 * _TICK)
 

@@ -85,11 +85,12 @@ class _Use:
             for seconds in steps:
                 bell.acquire(timeout=min(seconds, _TICK))
         finally:
-            if self.ended and _must_end_threads():
-                self._await_threads()
+            self._await_threads()
 
     def _await_threads(self) -> None:
         """A thread still needs the interpreter for a moment after it has reported its end: see _must_end_threads."""
+        if not (self.ended and _must_end_threads()):
+            return
         for _ in _until(lambda: not self.request or self.request.is_settled(), time.monotonic() + _SHORT_PATIENCE):
             time.sleep(0.01)
         _await_last_thread(lambda: _requests)
@@ -104,13 +105,16 @@ class _Use:
                 loop.call_soon_threadsafe(called.set)
 
         self._sleepers.append(wake)
-        for seconds in steps:
-            timer = loop.call_later(min(seconds, _TICK), called.set)
-            try:
-                await called.wait()
-            finally:
-                timer.cancel()
-            called.clear()
+        try:
+            for seconds in steps:
+                timer = loop.call_later(min(seconds, _TICK), called.set)
+                try:
+                    await called.wait()
+                finally:
+                    timer.cancel()
+                called.clear()
+        finally:
+            self._await_threads()
 
     def acquiring(self) -> Iterator[float]:
         self._arrive()
