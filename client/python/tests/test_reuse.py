@@ -342,6 +342,17 @@ class Processes(ReuseCase):
             print(hangs.wait(support.PATIENCE))""")
         self.assertEqual(program.communicate(timeout=PATIENCE)[0], "True\n")
 
+    def test_exit_does_not_wait_for_a_lookup_that_hangs(self) -> None:
+        program = self.patient_program("""
+            import atexit, socket, threading
+            hangs = threading.Event()
+            socket.getaddrinfo = lambda *_: (hangs.set(), time.sleep(10 * support.PATIENCE))
+            support.private("_Name")(("hangs.test", 1)).refresh()
+            with support.tuned(_TICK=2 * support.PATIENCE):
+                print(hangs.wait(support.PATIENCE))
+                atexit._run_exitfuncs()""")
+        self.assertEqual(program.communicate(timeout=PATIENCE)[0], "True\n")
+
     def test_socket_without_an_inode_is_used_again(self) -> None:
         private("_idle").close()
         with tuned(_SO_COOKIE=0), mock.patch.object(os, "fstat", return_value=os.stat_result([0] * 10)):

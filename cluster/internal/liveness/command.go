@@ -34,13 +34,21 @@ func (p Place) Commands(list []schema.Process) []string {
 		}
 		b, _ := io.ReadAll(io.LimitReader(f, maxSettings+maxCommand))
 		_ = f.Close()
-		b = withoutRunner(b)
-		b = b[:min(len(b), maxCommand)]
+		b = beginning(withoutRunner(b))
 		if pidprobe.Check(Probed(q)) != pidprobe.Dead { // if q is dead, b may be from a process that reused its pid
 			lines[i] = string(bytes.ToValidUTF8(bytes.ReplaceAll(bytes.TrimRight(b, "\x00"), []byte{0}, []byte(" ")), []byte("?")))
 		}
 	}
 	return lines
+}
+
+// beginning cuts a long command line, but not inside a hexadecimal number. That may be a ticket's secret,
+// which the views recognise and hide only if it is whole.
+func beginning(cmdline []byte) []byte {
+	if len(cmdline) < maxCommand {
+		return cmdline
+	}
+	return bytes.TrimRight(cmdline[:maxCommand], "0123456789abcdefABCDEF")
 }
 
 // withoutRunner returns the user's command if cmdline is that of a runner, and otherwise cmdline.

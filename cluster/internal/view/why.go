@@ -218,8 +218,7 @@ func HideDeadlock(why api.Why, mayLearn func(locks []string) bool) {
 	}
 }
 
-// A long command line is cut off, so a part of a secret may end it. A UUID ends with 12 digits.
-var ticketSecret = regexp.MustCompile(`(\d-)(?:[[:xdigit:]]{24,}|[[:xdigit:]]{13,}$)`)
+var ticketSecret = regexp.MustCompile(`(\d-)[[:xdigit:]]{24,}`)
 
 // HideTickets removes the secrets of reservations from a command line.
 func HideTickets(line string) string { return ticketSecret.ReplaceAllString(line, "${1}...") }
