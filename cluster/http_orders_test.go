@@ -428,37 +428,24 @@ func TestHTTPShowsOrderDeadlines(t *testing.T) {
 	}
 }
 
-// dialAs connects to a UNIX socket as another user. The kernel notes the user of the
-// connecting thread. The goroutine that changes the user stays locked to its thread. So the
-// thread ends together with the goroutine, and never runs another goroutine as that user.
+// dialAs connects to a UNIX socket as another user. The kernel notes the effective user of the
+// connecting thread. The thread then becomes root again. If it ended instead, Pdeathsig would kill the
+// processes that it has started for other tests.
 func dialAs(path string, uid int) (net.Conn, error) {
-	type result struct {
-		conn net.Conn
-		err  error
+	const unchanged = ^uintptr(0)
+	runtime.LockOSThread()
+	_, _, errno := syscall.RawSyscall(syscall.SYS_SETRESUID, unchanged, uintptr(uid), unchanged)
+	if errno != 0 {
+		runtime.UnlockOSThread()
+		return nil, errno
 	}
-	ch := make(chan result)
-	go func() {
-		runtime.LockOSThread()
-		fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
-		if err != nil {
-			ch <- result{nil, err}
-			return
-		}
-		f := os.NewFile(uintptr(fd), path)
-		defer f.Close()
-		if _, _, no := syscall.RawSyscall(syscall.SYS_SETRESUID, uintptr(uid), uintptr(uid), uintptr(uid)); no != 0 {
-			ch <- result{nil, no}
-			return
-		}
-		if err := syscall.Connect(fd, &syscall.SockaddrUnix{Name: path}); err != nil {
-			ch <- result{nil, err}
-			return
-		}
-		conn, err := net.FileConn(f)
-		ch <- result{conn, err}
-	}()
-	r := <-ch
-	return r.conn, r.err
+	conn, err := net.Dial("unix", path)
+	_, _, errno = syscall.RawSyscall(syscall.SYS_SETRESUID, unchanged, 0, unchanged)
+	if errno != 0 {
+		return nil, errno // the thread stays locked, so that no other goroutine runs as that user
+	}
+	runtime.UnlockOSThread()
+	return conn, err
 }
 
 // FuzzOrderRequest decodes requests to open orders. An accepted request must be valid for the

@@ -126,21 +126,30 @@ func startScript(tb testing.TB, script string) *job {
 // startJob starts a command in a new directory, and waits for the first line of its output.
 func startJob(tb testing.TB, cmd *exec.Cmd) *job {
 	tb.Helper()
-	j := &job{cmd: cmd, dir: tb.TempDir()}
-	out, err := os.OpenFile(j.path("out"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	cmd.Dir = tb.TempDir()
+	out, err := os.OpenFile(filepath.Join(cmd.Dir, "out"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	defer out.Close()
-	cmd.Dir, cmd.Stdout, cmd.Stderr = j.dir, out, out
+	cmd.Stdout, cmd.Stderr = out, out
+	j := start(tb, cmd)
+	j.await(tb, "the job's first line", func() bool { return len(j.lines()) > 0 })
+	return j
+}
+
+// start starts a command that ends with the test. The command must have no Pdeathsig: that signal comes
+// when the starting thread ends, and the calls of User.do in other tests end threads.
+func start(tb testing.TB, cmd *exec.Cmd) *job {
+	tb.Helper()
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	}
 	if err := cmd.Start(); err != nil {
 		tb.Fatal(err)
 	}
+	j := &job{cmd: cmd, dir: cmd.Dir}
 	tb.Cleanup(j.kill)
-	j.await(tb, "the job's first line", func() bool { return len(j.lines()) > 0 })
 	return j
 }
 

@@ -29,15 +29,12 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 		for _, outside := range []bool{false, true} {
 			cmd := exec.Command("sh", "-c", script)
 			cmd.Dir = t.TempDir()
-			cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 			if outside {
 				if _, err := cmd.StdoutPipe(); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
-			}
+			j := start(t, cmd)
 			// A child of the shell has its final descriptors only when it has executed its program.
 			program, found := "sleep", 0
 			if want != "" {
@@ -70,8 +67,7 @@ func TestPipesToOtherProcessesAreRefused(t *testing.T) {
 			if refused && onlyEnded(cmd.Process.Pid) {
 				t.Errorf("%s: the job has ended, though its checkpoint was refused", script)
 			}
-			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-			_ = cmd.Wait()
+			j.kill()
 		}
 	}
 }
@@ -288,11 +284,7 @@ func TestRestartingJobIsNotCheckpointed(t *testing.T) {
 		t.Fatalf("%s, %v", out, err)
 	}
 	cmd := exec.Command(dir+"/cr_restart", "1000")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
+	start(t, cmd)
 	if err := os.WriteFile(dir+"/ckpt", []byte("good"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -74,21 +74,35 @@ func (h *Host) Off() bool { return h.off.Load() }
 // Within calls f on a thread that is on the host, in the directory /. Processes that f starts run
 // on the host. They must have no Pdeathsig, because the thread ends with the call.
 func (h *Host) Within(f func() error) error {
+	return spendThread(func() error {
+		err := h.enter()
+		if err != nil {
+			return fmt.Errorf("enter %s: %w", h.Name, err)
+		}
+		return f()
+	})
+}
+
+// spendThread calls f on a thread that ends afterwards. That is not the main thread, which cannot end, and
+// whose namespaces /proc/PID shows as those of the whole program. Nor is it a thread with children, which
+// may have a Pdeathsig.
+func spendThread(f func() error) error {
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread()
-		if unix.Gettid() == os.Getpid() {
-			// The main thread cannot end, and /proc/PID shows its namespaces as those of the whole
-			// program. While we occupy it, the next goroutine gets another thread.
+		if unix.Gettid() == os.Getpid() || threadHasChildren() {
 			defer runtime.UnlockOSThread()
-			result <- h.Within(f)
-		} else if err := h.enter(); err != nil {
-			result <- fmt.Errorf("enter %s: %w", h.Name, err)
-		} else {
-			result <- f()
+			result <- spendThread(f) // while we occupy this thread, the next goroutine gets another one
+			return
 		}
+		result <- f()
 	}()
 	return <-result
+}
+
+// threadHasChildren reaps nothing. Without children, waitid(2) fails with ECHILD.
+func threadHasChildren() bool {
+	return unix.Waitid(unix.P_ALL, 0, new(unix.Siginfo), unix.WEXITED|unix.WNOHANG|unix.WNOWAIT|unix.WNOTHREAD, nil) == nil
 }
 
 // enter moves this thread to the host for good.
