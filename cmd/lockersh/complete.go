@@ -4,11 +4,13 @@ import (
 	"context"
 	"os/exec"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/complete"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
@@ -83,22 +85,23 @@ func lockSources(fs *pflag.FlagSet, prefix string) []complete.Source {
 	if err != nil {
 		return nil
 	}
-	s := newRunState(opt)
+	s := call.New(&opt, time.Now())
+	held := func(ctx context.Context) []string { return heldLocks(ctx, s.Request) }
 	if fs.Changed("dhost") || fs.Changed("port") || fs.Changed("path") {
-		return []complete.Source{s.heldNames}
+		return []complete.Source{held}
 	}
 	question := []string{completeWord, "why"}
-	if s.opt.Local {
+	if s.Opt.Local {
 		question = append(question, "--local")
 	}
-	return []complete.Source{s.heldNames, func(ctx context.Context) []string {
+	return []complete.Source{held, func(ctx context.Context) []string {
 		out, _ := exec.CommandContext(ctx, "lockctl", append(question, prefix)...).Output()
 		return strings.Split(string(out), "\n") // complete.Names drops cobra's last line, which begins with a colon
 	}}
 }
 
-func (s *runState) heldNames(ctx context.Context) (names []string) {
-	l, err := client.New(s.locker)
+func heldLocks(ctx context.Context, o client.Options) (names []string) {
+	l, err := client.New(o)
 	if err != nil {
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/creack/pty"
 
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/shtest"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testsig"
 	"github.com/lockerd/lockerd/transport"
@@ -70,7 +71,7 @@ func TestCtrlCWithdrawsAWaitingRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	timer := time.AfterFunc(testTimeout, func() { _ = cmd.Process.Kill() })
+	timer := time.AfterFunc(shtest.TestTimeout, func() { _ = cmd.Process.Kill() })
 	defer timer.Stop()
 	line, err := bufio.NewReader(f).ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, "Waiting for lock from other at ") {
@@ -100,12 +101,12 @@ func TestCtrlCWithdrawsAWaitingRequest(t *testing.T) {
 func TestCtrlZWorksAfterTheCommandWasKilled(t *testing.T) {
 	testenv.Need(t, testenv.TTYDevice)
 	testsig.Default()
-	server := fakeServer(t, func(q transport.Request) []byte {
+	server := shtest.FakeServer(t, func(q transport.Request) []byte {
 		switch q.Verb {
 		case transport.VerbFeatures:
 			return transport.AppendFeatures(nil)
 		case transport.VerbLock:
-			return granted(q)
+			return shtest.Granted(q)
 		case transport.VerbUnlock:
 			return transport.Status{Locks: q.Locks}.Append(nil, 2)
 		}
@@ -119,7 +120,7 @@ func TestCtrlZWorksAfterTheCommandWasKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = shell.Process.Kill(); f.Close(); _ = shell.Wait() }()
-	timer := time.AfterFunc(testTimeout, func() { _ = shell.Process.Kill() })
+	timer := time.AfterFunc(shtest.TestTimeout, func() { _ = shell.Process.Kill() })
 	defer timer.Stop()
 	screen, shown := bufio.NewReader(f), ""
 	for _, step := range []struct{ keys, want string }{

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -33,6 +34,9 @@ func BuildWith(flags []string, dir string, names ...string) error {
 		cmd := exec.Command("go", "run", "-trimpath", "-exec", "cp")
 		cmd.Args = append(append(cmd.Args, flags...), pkg, filepath.Join(dir, path.Base(name)))
 		cmd.Dir, cmd.Env = startDir, startEnv
+		if slices.Contains(flags, "-race") {
+			cmd.Env = append(slices.Clone(startEnv), "CGO_ENABLED=1")
+		}
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("build %s: %w\n%s", name, err, out)
 		}

@@ -1,0 +1,51 @@
+package call
+
+import (
+	"cmp"
+	"errors"
+	"io"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
+)
+
+var errEmptied = errors.New("this call is skipped, but > has emptied its output file: run the job again without --once, and redirect inside the quoted command, or use >>")
+
+// hasEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",
+// the caller's shell has already truncated the file that another call has written.
+func (s *Call) hasEmptiedOutput(err error) bool {
+	hasNotRun := exitcode.IsSkipped(err) || errors.As(err, new(exitcode.Busy))
+	writesOutput := s.Opt.LogPath == "" && !s.Opt.Stdio
+	return s.Request.Once > 0 && hasNotRun && writesOutput && outputWasEmptied()
+}
+
+// leaveSchedule prepares the report of errEmptied. The cluster ignores the failure of a call that it would skip, and
+// any success closes that of a spare. So the report comes from a plain call of the same job.
+func (s *Call) leaveSchedule() {
+	o := &s.Request
+	o.Job.Name, o.Job.Attended = cmp.Or(o.Job.Name, o.Locks[0]), false
+	o.Once, o.Retry, o.Standby = 0, false, false
+	s.Outcome.asker = nil
+}
+
+// outputWasEmptied reports whether the standard output looks like that of ">FILE" for an older file. A file that also takes the
+// standard error is a log. The size of the file says nothing, because the other call may still be writing.
+func outputWasEmptied() bool {
+	var out, errs unix.Stat_t
+	outErr, errsErr := unix.Fstat(unix.Stdout, &out), unix.Fstat(unix.Stderr, &errs)
+	isLog := out.Dev == errs.Dev && out.Ino == errs.Ino
+	if outErr != nil || errsErr != nil || isLog || out.Mode&unix.S_IFMT != unix.S_IFREG || out.Nlink == 0 {
+		return false
+	}
+	// A new file gets both times at once, and a truncation changes only one. Unlike a time of birth, NFS has these too.
+	if out.Atim == out.Mtim {
+		return false
+	}
+	flags, err := unix.FcntlInt(uintptr(unix.Stdout), unix.F_GETFL, 0)
+	if err != nil || flags&(unix.O_ACCMODE|unix.O_APPEND) != unix.O_WRONLY {
+		return false
+	}
+	offset, err := unix.Seek(unix.Stdout, 0, io.SeekCurrent)
+	return err == nil && offset == 0
+}

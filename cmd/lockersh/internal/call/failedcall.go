@@ -1,0 +1,176 @@
+package call
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
+	"github.com/lockerd/lockerd/internal/job"
+	"github.com/lockerd/lockerd/internal/rules/request"
+)
+
+// FailureReportTime is how long the report of a failed call may delay the exit.
+const FailureReportTime = 1800 * time.Millisecond
+
+// The cluster sees the death of a call only while the call has a request. So the withdrawal of a request carries the
+// failure. If the result is not known by then, the call is away: it counts as a lost waiter until it asks again, or
+// has reported its result.
+const (
+	awayReason = "the call has left the queue without a run: it waits for tasks, or was killed"
+	awayTime   = time.Second // how long the note, or its end, may delay the call
+)
+
+// Outcome is what the exit of lockersh must know of the attempts before it. All copies of a Call share it.
+type Outcome struct {
+	asker      *client.Locker // of the latest request, or nil
+	away       *client.Locker // has the note that the call is away; nil if there is none
+	accounted  bool           // a hold, our own or an outer one, has the result, or the call has sent its report
+	Unrestored bool           // the latest attempt could not restore the job
+	GaveWay    bool           // the job waits to continue, and the cluster keeps its run open until it does so anywhere
+
+	// CallerLeft says that the caller of --stdio has stopped waiting. callerStatus is 0 unless that is a failure.
+	CallerLeft   bool
+	CallerStatus int
+}
+
+// Leave notes that the call is away. It must come before the call gives the grant of l back.
+func (c *Outcome) Leave(l *client.Locker) {
+	ctx, cancel := context.WithTimeout(context.Background(), awayTime)
+	defer cancel()
+	lockers.NoteAway(ctx, l, awayReason)
+	c.noteAway(l)
+}
+
+// LeaveIfNew is leave before ReleaseNew, which gives no earlier hold back.
+func (c *Outcome) LeaveIfNew(l *client.Locker, earlier []uint64) {
+	if !slices.Contains(earlier, l.Fence()) {
+		c.Leave(l)
+	}
+}
+
+// noteAway replaces the note of an earlier request by that of l.
+func (c *Outcome) noteAway(l *client.Locker) {
+	if c.away != l {
+		c.comeBack()
+	}
+	c.away = l
+}
+
+// comeBack ends the note, because the cluster has a request of the call again, or its result.
+func (c *Outcome) comeBack() {
+	if c.away == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), awayTime)
+	defer cancel()
+	lockers.ComeBack(ctx, c.away)
+	c.away = nil
+}
+
+// GiveBack releases a grant that the call cannot use. If status is 0, reportFailure must follow.
+func (c *Outcome) GiveBack(l *client.Locker, status int) {
+	if status == 0 {
+		c.Leave(l)
+	}
+	giveBack(l, status)
+}
+
+// asCause returns the cause with which err ends a wait. It is err itself if the call has not failed.
+func (s *Call) asCause(err error) error {
+	status, reason := s.DescribeFailure(exitcode.Of(err), err)
+	if status == 0 {
+		return err
+	}
+	return &lockers.Failure{Err: err, Status: uint8(status), Reason: reason}
+}
+
+// Undecided is the cause for a wait that ends before the result of the call is known.
+var Undecided = &lockers.Failure{Err: context.Canceled, Reason: awayReason}
+
+// ReportFailure tells the cluster if lockersh ends without having run its job. The user gets the error itself, so
+// a report that fails adds no second line.
+func (s *Call) ReportFailure(code int, err error) {
+	if len(s.Request.Locks) == 0 && errors.Is(err, client.ErrStale) {
+		s.Request.Locks = []string{request.StaleTicketLock}
+	}
+	if s.Opt.List || s.Opt.Release || s.Outcome.accounted || len(s.Request.Locks) == 0 {
+		return
+	}
+	status, reason := s.DescribeFailure(code, err)
+	if reason == "" {
+		if !errors.Is(err, client.ErrNoServer) && !errors.Is(err, exitcode.ErrInputEnded) { // after these, the job may have failed
+			s.Outcome.comeBack()
+		}
+		return
+	}
+	s.Outcome.accounted = true
+	if s.Files.Log != nil && errors.As(err, new(*job.StartError)) {
+		s.Files.Log.Note(err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), FailureReportTime)
+	defer cancel()
+	sent := make(chan error, 1)
+	go func() { // the start of a local server, or a key file that hangs, ignores ctx; the exit ends this goroutine
+		sent <- s.sendFailure(ctx, uint8(status), reason)
+	}()
+	select {
+	case err := <-sent:
+		if err == nil {
+			s.Outcome.comeBack()
+		}
+	case <-ctx.Done():
+	}
+}
+
+func (s *Call) sendFailure(ctx context.Context, status uint8, reason string) (err error) {
+	l := s.Outcome.asker
+	if l == nil {
+		l, err = client.New(s.Request)
+	}
+	if err != nil {
+		return err
+	}
+	return l.ReportFailure(ctx, status, reason)
+}
+
+// DescribeFailure returns the arguments of client.Locker.ReportFailure, or no reason if there is nothing to report.
+// Everybody may read the reason, so it has no words of the command line.
+func (s *Call) DescribeFailure(code int, err error) (status int, reason string) {
+	sig, isSignal := errors.AsType[exitcode.Signalled](err)
+	switch {
+	case err == nil && s.Outcome.Unrestored && code == exitcode.TempFail:
+		return code, "its checkpoint cannot be restored on this host"
+	case err == nil, errors.As(err, new(exitcode.Misuse)), errors.Is(err, client.ErrNoServer):
+		return 0, ""
+	case errors.Is(err, errEmptied):
+		return code, "the shell of a skipped call has emptied the output file"
+	case exitcode.IsSkipped(err), errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled):
+		return 0, ""
+	case s.Outcome.CallerStatus != 0:
+		return s.Outcome.CallerStatus, "its caller has died during the wait"
+	case s.Outcome.CallerLeft: // the node may have seen the end of the process first, and then counts the waiter as lost
+		return 0, "cancelled"
+	case errors.Is(err, exitcode.ErrInputEnded):
+		return 0, ""
+	case errors.As(err, new(exitcode.Busy)): // --try is a skip, and the server records the end of --timeout
+		return 0, ""
+	case isSignal && (s.Outcome.GaveWay || s.Opt.Success.Has(128+int(sig)) || syscall.Signal(sig) == syscall.SIGINT && job.HasTerminal()):
+		return 0, "cancelled"
+	case isSignal:
+		return 128 + int(sig), "a signal has ended the wait"
+	case errors.As(err, new(*job.StartError)):
+		return code, "the command cannot be started"
+	case errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported), errors.Is(err, client.ErrDeadlock):
+		return code, "the cluster has refused the request"
+	case errors.Is(err, client.ErrStale):
+		return code, "its ticket is not valid"
+	case code == exitcode.CannotCreate:
+		return code, "its log or another file does not open"
+	}
+	return code, "lockersh has failed before the command"
+}

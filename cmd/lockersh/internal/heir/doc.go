@@ -1,0 +1,2 @@
+// Package heir describes a hold to the processes that outlive lockersh: the shepherd, the keeper and the courier.
+package heir

@@ -1,0 +1,78 @@
+package stdio
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
+	"github.com/lockerd/lockerd/internal/conn/seek"
+)
+
+// maxAnchorWorkers is how many anchors a helper asks for at a time. All these requests go to the same node.
+const maxAnchorWorkers = 16
+
+// An anchorDesk takes the anchors for the calls of a helper. A new connection needs a deep stack, which each hold would
+// otherwise have to grow and then keep. So a few goroutines do that work. They end with the process.
+type anchorDesk struct {
+	jobs        chan func()
+	workers     chan struct{} // has a value for each worker
+	noNodeUntil atomic.Int64  // on client.Clock: until then, no call asks again whether this host has a node
+}
+
+func newAnchorDesk() *anchorDesk {
+	return &anchorDesk{jobs: make(chan func()), workers: make(chan struct{}, maxAnchorWorkers)}
+}
+
+// run waits until a worker has done the job. It fails if ctx ends before the job has begun.
+func (d *anchorDesk) run(ctx context.Context, job func() error) error {
+	result := make(chan error, 1)
+	do := func() { result <- job() }
+	select {
+	case d.jobs <- do:
+		return <-result
+	default:
+	}
+	select {
+	case d.jobs <- do:
+	case d.workers <- struct{}{}:
+		go func() {
+			for next := do; ; next = <-d.jobs {
+				next()
+			}
+		}()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	return <-result
+}
+
+func (d *anchorDesk) knowsNoNode() bool { return int64(client.Clock()) < d.noNodeUntil.Load() }
+
+// A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the work
+// ends with the caller, which the node watches. The anchor only lets the last status reach the cluster before
+// the next grant. So only a job with a name needs one.
+type helperAnchor struct {
+	work.Anchor
+	desk  *anchorDesk
+	named bool
+}
+
+// Take implements keep.Anchor.
+func (a *helperAnchor) Take(ctx context.Context, l *client.Locker) error {
+	if !a.named || a.desk.knowsNoNode() {
+		return client.ErrElsewhere
+	}
+	return a.desk.run(ctx, func() error {
+		if a.desk.knowsNoNode() { // an earlier job may have learnt it meanwhile
+			return client.ErrElsewhere
+		}
+		err := a.Anchor.Take(ctx, l)
+		nodeIsAway := errors.Is(err, client.ErrNodeDown) || errors.Is(err, seek.ErrWatcherAway)
+		if errors.Is(err, client.ErrElsewhere) && !nodeIsAway {
+			a.desk.noNodeUntil.Store(int64(client.Clock() + freshTime))
+		}
+		return err
+	})
+}

@@ -1,0 +1,163 @@
+package nested
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/rules/request"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// Mixed is the mode in nested.Variable of a hold with amounts by name. Only the cluster knows its parts.
+const Mixed = "mixed"
+
+// mixedShareOf is shareOf if the request or the outer hold has amounts by name.
+func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, error) {
+	l, err := client.New(*want)
+	if err != nil {
+		return nil, exitcode.Misuse{Err: err}
+	}
+	table, err := l.Table(ctx)
+	at := slices.IndexFunc(table.Holds, func(o client.HoldInfo) bool { return o.Fence == h.Fence && o.Owner == h.Owner })
+	if err != nil || at < 0 {
+		return nil, err
+	}
+	if outer := table.Holds[at]; len(outer.Numbers) == 0 && want.Amounts == nil { // a guest, which has its parent's mode
+		h.Mode = outer.Mode
+		if !FitsInto(want, h) {
+			return nil, nil
+		}
+		return ShareOf(ctx, want, h)
+	}
+	g := &client.Grant{Fence: h.Fence}
+	for _, name := range want.Locks {
+		numbers, covered := partOf(want, table.Holds[at], name)
+		if !covered {
+			continue
+		}
+		g.Locks, g.Slots, g.Takes = append(g.Locks, name), append(g.Slots, numbers...), append(g.Takes, uint32(len(numbers)))
+		if len(g.Locks) == query.WantedNames(want, len(g.Slots) > 0) {
+			return g, nil
+		}
+	}
+	return nil, nil
+}
+
+// partOf reports whether a hold covers what the request wants of one lock, and returns the slots for it.
+func partOf(want *client.Options, h client.HoldInfo, name string) (numbers []uint32, covered bool) {
+	i := slices.Index(h.Locks, name)
+	if i < 0 {
+		return nil, false
+	}
+	mode, take := h.Mode, options.TakeOf(want, name)
+	if i < len(h.Modes) {
+		mode = h.Modes[i]
+	}
+	numbers = request.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
+	if take == 0 {
+		return numbers, mode == Exclusive || mode == "shared" && want.Shared
+	}
+	if mode == Exclusive && numbers == nil {
+		for n := range min(take, cmp.Or(want.Amounts[name].Slots, want.Slots)) {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers[:min(int(take), len(numbers))], len(numbers) >= int(take)
+}
+
+// mode returns the mode of a hold for nested.Variable. numbered says that the hold has slot numbers.
+func ModeOf(want *client.Options, numbered bool) string {
+	switch {
+	case want.Shared:
+		return "shared"
+	case want.Slots > 0 || numbered:
+		return fmt.Sprint("slots", want.Slots)
+	}
+	return Exclusive
+}
+
+// FitsInto reports whether the outer hold h is exclusive, or may have the requested mode.
+func FitsInto(want *client.Options, h Hold) bool {
+	return h.Mode == Exclusive || h.Mode == Mixed || want.Amounts != nil || h.Mode == ModeOf(want, false) || h.InSlots() && options.TakesSlots(want, true)
+}
+
+// ShareOf returns the part of the outer hold h that covers the request, or nil.
+func ShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, error) {
+	if h.Mode == Mixed || want.Amounts != nil {
+		return mixedShareOf(ctx, want, h)
+	}
+	held, err := LocksHeldBy(ctx, want, h)
+	n := query.WantedNames(want, h.InSlots())
+	if err != nil || len(held) < n {
+		return nil, err
+	}
+	g := &client.Grant{Locks: held[:n], Fence: h.Fence}
+	if !options.TakesSlots(want, h.InSlots()) {
+		return g, nil
+	}
+	take := max(1, want.Take)
+	for _, name := range g.Locks {
+		switch numbers, err := slotsHeldBy(ctx, want, h, name); {
+		case err != nil:
+			return nil, err
+		case len(numbers) >= int(take):
+			g.Slots = append(g.Slots, numbers[:take]...)
+		case want.Take > 0: // without --take, a slot of an older cluster needs no number
+			return nil, nil
+		}
+	}
+	return g, nil
+}
+
+// slotsHeldBy returns the slots that the outer hold h has in one lock. An exclusive hold has them all.
+func slotsHeldBy(ctx context.Context, want *client.Options, h Hold, name string) (numbers []uint32, err error) {
+	l, err := client.New(*want)
+	if err != nil {
+		return nil, exitcode.Misuse{Err: err}
+	}
+	if !h.InSlots() {
+		why, _ := l.Why(ctx, name) // IPC::Locker has no stored count
+		for n := range min(cmp.Or(why.Slots, want.Slots), transport.MaxTake) {
+			numbers = append(numbers, n)
+		}
+		return numbers, nil
+	}
+	holds, err := query.Holders(ctx, l, []string{name})
+	if err == nil && !slices.ContainsFunc(holds, func(o client.HoldInfo) bool { return o.Fence == h.Fence }) {
+		var table client.Table // the outer job may run on another host
+		table, err = l.Table(ctx)
+		holds = table.Holds
+	}
+	for _, o := range holds {
+		if o.Fence == h.Fence {
+			numbers = transport.SlotsOf(o.Numbers, o.Locks, name)
+		}
+	}
+	return numbers, err
+}
+
+// LocksHeldBy asks the cluster which of the wanted locks belong to the outer hold h now.
+func LocksHeldBy(ctx context.Context, want *client.Options, h Hold) (held []string, err error) {
+	for _, name := range want.Locks {
+		o := *want
+		o.User, o.Locks, o.Amounts = h.Owner, []string{name}, nil
+		l, err := client.New(o)
+		if err != nil {
+			return nil, exitcode.Misuse{Err: err}
+		}
+		fences, err := l.HeldFences(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(fences, h.Fence) {
+			held = append(held, name)
+		}
+	}
+	return held, nil
+}

@@ -1,0 +1,8 @@
+//go:build darwin || freebsd
+
+package outlet
+
+import "golang.org/x/sys/unix"
+
+// getTermios is the ioctl that reads the settings of a terminal.
+const getTermios = unix.TIOCGETA

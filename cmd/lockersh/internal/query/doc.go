@@ -1,0 +1,2 @@
+// Package query answers small questions about a request and its locks.
+package query

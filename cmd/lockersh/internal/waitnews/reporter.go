@@ -1,0 +1,124 @@
+package waitnews
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// A Reporter tells the user why a request waits.
+type Reporter struct {
+	Locks                 []string
+	Quiet, Verbose, Local bool
+}
+
+// Watch starts the observers of a wait, which end with ctx. queued gets a value when the request is in a queue.
+func (s Reporter) Watch(ctx context.Context, l *client.Locker, queued <-chan int, observers *sync.WaitGroup) {
+	if s.Verbose {
+		observers.Go(func() {
+			select {
+			case <-queued:
+				told := s.ExplainWait(ctx, l)
+				look := func() []api.Why { return s.describeLocks(ctx, l) }
+				followWait(ctx, l.User(), told, look, func(line string) { fmt.Fprintln(outlet.Stderr, "lockersh: waiting:", line) })
+			case <-ctx.Done():
+			}
+		})
+	} else if !s.Quiet && outlet.IsUsableTerminal(syscall.Stderr) {
+		observers.Go(func() { s.announceWait(ctx, l) })
+	}
+	if !s.Quiet && !s.Local {
+		observers.Go(func() { s.watchHolders(ctx, l, s.Verbose || outlet.IsUsableTerminal(syscall.Stderr)) })
+		observers.Go(func() { s.watchDrain(ctx, l) })
+	}
+	if !s.Local {
+		observers.Go(func() { s.syncForKilledHolders(ctx, l) })
+	}
+}
+
+// DescribeObstacle returns the end of the message about a busy lock.
+func (s Reporter) DescribeObstacle(l *client.Locker) string {
+	ctx, cancel := context.WithTimeout(context.Background(), query.ExplainTime)
+	defer cancel()
+	return firstObstacle(s.Locks, l.User(), func(name string) (api.Why, error) { return l.Why(ctx, name) })
+}
+
+// firstObstacle returns the obstacle of the first lock that is held, or else of the first one with stopped or kept slots.
+// A held pool that has idle slots may not be in the way at all, so the next held locks then follow by name.
+func firstObstacle(locks []string, owner string, look func(name string) (api.Why, error)) (text string) {
+	const maxHeld = 4
+	held := 0
+	for _, name := range locks {
+		why, err := look(name)
+		switch {
+		case err != nil:
+			return text
+		case why.Holds == 0:
+			text = cmp.Or(text, obstacle(why, owner))
+			continue
+		case held == 0:
+			text = obstacle(why, owner)
+		case len(why.Holders) > 0:
+			text += fmt.Sprintf("; %s is held by %s%s", explain.Name(why.Lock), explain.Name(why.Holders[0].Owner), obstacle(why, owner))
+		}
+		held++
+		hasIdleSlots := why.Used > 0 && why.Used < why.Slots
+		if !hasIdleSlots || held == maxHeld {
+			break
+		}
+	}
+	return text
+}
+
+// NamingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
+// server for the current owner, because the lock may have changed hands during the wait.
+func NamingHolder(l *client.Locker, err error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), query.OwnerTime)
+	defer cancel()
+	owner, unknown := l.Owner(ctx)
+	if owner == "" && unknown == nil && !strings.HasPrefix(l.WaitedFor(), "(") { // a pause has a name in parentheses
+		return fmt.Errorf("%w: it has no holder; the wait began behind %s", err, transport.Printable(l.WaitedFor()))
+	}
+	if owner != "" {
+		return fmt.Errorf("%w: held by %s", err, transport.Printable(owner))
+	}
+	return fmt.Errorf("%w: held by %s when the wait began", err, transport.Printable(l.WaitedFor()))
+}
+
+// ExplainWait prints why the lock is not granted. It uses standard error, because on standard
+// output --verbose prints only the lines that IPC::Locker prints, and scripts may parse them.
+func (s Reporter) ExplainWait(ctx context.Context, l *client.Locker) (told []api.Why) {
+	told = s.describeLocks(ctx, l)
+	for _, why := range told {
+		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
+			fmt.Fprintln(outlet.Stderr, "lockersh:", line)
+		}
+	}
+	return told
+}
+
+// describeLocks asks about the wanted locks in their order, up to the first error.
+func (s Reporter) describeLocks(ctx context.Context, l *client.Locker) (list []api.Why) {
+	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
+	defer cancel()
+	for _, name := range s.Locks {
+		why, err := l.Why(ctx, name)
+		if err != nil {
+			// IPC::Locker does not support Why. Any other error is reported by the wait for
+			// the lock.
+			break
+		}
+		list = append(list, why)
+	}
+	return list
+}

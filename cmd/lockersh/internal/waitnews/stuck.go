@@ -1,0 +1,128 @@
+package waitnews
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// stuckEvery is the time between two looks at the server's news. If the news is overdue, the server must be
+// asked. Later waiters then look less often, so that a long queue causes little load.
+const stuckEvery = 3 * time.Second
+
+// watchHolders prints one line if the wait is behind a silent host, or a hold that may never end. An unwatched hold is
+// usual on hosts without a node, so it counts only if the user sees explanations of waits.
+func (s Reporter) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
+	for pause := stuckEvery; ctxtime.Sleep(ctx, pause) == nil; {
+		if !l.InQueue() {
+			continue
+		}
+		holds, told := l.Obstacles()
+		h := mostStuck(holds)
+		var err error
+		pause = stuckEvery
+		if !told {
+			var place int
+			h, place, err = s.stuckHolder(ctx, l)
+			pause = stuckEvery*time.Duration(len(s.Locks)) + time.Duration(place-1)*time.Second
+		}
+		switch {
+		case err != nil:
+			pause = time.Minute // a server of IPC::Locker, or an outage
+		case h == nil || ctx.Err() != nil:
+		case told && h.Writes != nil && h.Writes.Gone != 0: // syncForKilledHolders says what the wait needs
+		case explain.Silent(*h) || h.Stranded:
+			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
+			return
+		case explains:
+			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
+			explains = false
+		}
+	}
+}
+
+// watchDrain prints one line if a drain of this host holds the request back. It sends no request.
+func (s Reporter) watchDrain(ctx context.Context, l *client.Locker) {
+	for ctxtime.Sleep(ctx, stuckEvery) == nil {
+		if drain, ok := l.Drain(); ok {
+			outlet.Notice(s.Quiet, "waiting: %s", drainText(drain))
+			return
+		}
+	}
+}
+
+func drainText(drain api.Pause) string {
+	var reason string
+	if drain.Reason != "" {
+		reason = " (" + explain.Name(drain.Reason) + ")"
+	}
+	return fmt.Sprintf("this host gets no locks, because %s drained it %s ago%s; an administrator ends that with lockctl resume --node %s",
+		explain.Name(drain.By), explain.Duration(drain.Ago), reason, explain.Argument(transport.FromUTF8(drain.Name)))
+}
+
+// ReportStuck explains why the command has not run, if a hold that may never end is in its way. It
+// ignores --quiet, because a schedule would otherwise stop for good without a word.
+func (s Reporter) ReportStuck(ctx context.Context, l *client.Locker) {
+	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
+		fmt.Fprintln(outlet.Stderr, "lockersh: not run:", stuckText(h)+waitAdvice(h))
+	}
+}
+
+func stuckText(h *api.Hold) string {
+	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
+}
+
+// mostStuck returns a hold that may never end, or else one whose host is silent, or nil.
+func mostStuck(holds []client.HoldInfo) (stuck *api.Hold) {
+	for _, h := range holds {
+		h.Lock, h.Owner = transport.ToUTF8(h.Lock), transport.ToUTF8(h.Owner)
+		stuck = moreStuck(stuck, api.Hold(h))
+	}
+	return stuck
+}
+
+func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
+	rank := func(h api.Hold) (n int) {
+		if explain.Stuck(h) {
+			n += 2
+		}
+		if explain.Silent(h) {
+			n++
+		}
+		return n
+	}
+	if rank(h) > 0 && (stuck == nil || rank(h) > rank(*stuck)) {
+		return &h
+	}
+	return stuck
+}
+
+// stuckHolder is like mostStuck, but asks for the holds of the wanted locks. It also returns our place in a queue.
+func (s Reporter) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
+	defer cancel()
+	for _, name := range s.Locks {
+		why, err := l.Why(ctx, name)
+		if err != nil {
+			return stuck, 0, err
+		}
+		for _, h := range why.Holders {
+			stuck = moreStuck(stuck, h.Hold)
+		}
+		place = why.Queue
+		for _, w := range why.Waiters {
+			if transport.FromUTF8(w.Owner) == l.User() {
+				place = w.Place
+			}
+		}
+	}
+	return stuck, place, nil
+}

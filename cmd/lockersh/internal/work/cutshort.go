@@ -1,0 +1,54 @@
+package work
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/job"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/fact"
+)
+
+// cutShortPause comes before each try of noteCutShort. Most jobs end right after their process, and need no note.
+const cutShortPause = 2 * time.Second
+
+// NoteCutShort returns the keep.Frontend.WatchWork of --exec and --stdio. It tells the cluster if the process of the
+// hold was killed, while other processes keep the lock. With anyEnd, it does so after an ordinary end too.
+func NoteCutShort(l *client.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func(context.Context) {
+	return func(ctx context.Context) {
+		ended := exit.Await(ctx)
+		if !ended {
+			return
+		}
+		for {
+			err := ctxtime.Sleep(ctx, cutShortPause)
+			if err != nil || !anyEnd && !WasKilled(exit) {
+				return
+			}
+			err = l.KeptFor(ctx, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))
+			if !errors.Is(err, client.ErrNoServer) {
+				return
+			}
+		}
+	}
+}
+
+// WasKilled reports whether the kernel tells that a signal has ended a process, in the sense of job.BySignal.
+func WasKilled(exit *pidfd.Exit) bool {
+	status, known := exit.WaitStatus(ExitPatience)
+	return known && job.BySignal(status)
+}
+
+// ExitPatience is how long a release waits to learn how the process of its hold has ended.
+const ExitPatience = 100 * time.Millisecond
+
+// HasDied reports whether it is certain that a process has ended, and neither with status 0 nor with one of --success-status.
+func HasDied(exit *pidfd.Exit, success holder.Statuses) bool {
+	status, known := exit.Status(ExitPatience)
+	return known && status != 0 && !success.Has(status)
+}
