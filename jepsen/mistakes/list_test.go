@@ -89,7 +89,7 @@ var mistakes = []mistake{
 	// The holder.
 	{
 		"silent-relay-is-empty", "a silent relay counts as having no containers",
-		"internal/holding/holder/relay.go", "report.Running = []string{all}", "",
+		"internal/holding/holder/dockerstatus.go", "report.Running = []string{all}", "",
 		simulation("docker stop-relay kill-command", 4, "UNPROTECTED"),
 	},
 	{

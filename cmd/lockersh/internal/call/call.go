@@ -16,6 +16,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has the state of one invocation of lockersh, and the dispatch to its mode.
+
 // Call is what one run of lockersh has made of its options, and has learnt since.
 type Call struct {
 	Opt options.Options // never changes
@@ -60,7 +62,7 @@ func New(opt *options.Options, began time.Time, inner ...nested.Hold) *Call {
 func (s *Call) Begin() {
 	s.SetHooks()
 	for _, line := range s.Opt.Warnings {
-		fmt.Fprintln(outlet.Stderr, "lockersh:", line)
+		fmt.Fprintln(outlet.Stderr(), "lockersh:", line)
 	}
 }
 

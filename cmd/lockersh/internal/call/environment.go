@@ -18,6 +18,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file builds the environment variables that tell a command of its lock, such as LOCKER_FENCE and LOCKER_SLOTS.
+
 // poolVariable returns the variable that has the job's slots of one pool.
 func poolVariable(lock string) string {
 	return slotsVariable + "_" + strings.Map(func(r rune) rune {
@@ -40,7 +42,7 @@ func slotVariables(g client.Grant) (changes []string) {
 		}
 		parts = append(parts, numbers)
 		if i, taken := index[variable]; taken {
-			fmt.Fprintf(outlet.Stderr, "lockersh: %s is not set, because it would stand for two pools; use %s\n", variable, slotsVariable)
+			fmt.Fprintf(outlet.Stderr(), "lockersh: %s is not set, because it would stand for two pools; use %s\n", variable, slotsVariable)
 			changes[i] = variable
 			continue
 		}
@@ -108,7 +110,7 @@ func WriteFence(fd int, fence uint64) error {
 	return nil
 }
 
-// GrantVariables is lockVariables for a request of this lockersh. A lock without slots leaves
+// GrantVariables is LockVariables for a request of this lockersh. A lock without slots leaves
 // LOCKER_SLOTS alone, so that a job keeps its GPUs inside a second lock. But if an older cluster has
 // granted slots without numbers, the numbers of an outer hold must not pass for them.
 func (s *Call) GrantVariables(g client.Grant) []string {

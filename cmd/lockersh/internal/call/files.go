@@ -15,6 +15,8 @@ import (
 	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
+// This file opens the file of --log and the paths of --files for a call. Package jobfiles does the work on them.
+
 // ExpectNeighbours is called at the grant g, before anything copies the files.
 func (s *Call) ExpectNeighbours(g client.Grant) {
 	if len(s.Files.Paths) == 0 {

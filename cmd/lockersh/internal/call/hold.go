@@ -14,6 +14,8 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/keep"
 )
 
+// This file has what every mode needs after the grant: the terms for package holder, and the release of an unused lock.
+
 const (
 	ReleaseTime = holder.ReleaseTime
 	AnchorTime  = keep.AnchorTime

@@ -17,7 +17,7 @@ import (
 )
 
 // Failure returns nil if err is nil. code is the exit status of lockersh, unless err has a status of its
-// own: see the function exitcode.Failed.
+// own: see [Failed].
 func Failure(code int, err error) *keep.Failure {
 	if err == nil {
 		return nil
@@ -79,9 +79,9 @@ type Misuse struct{ Err error }
 
 func (m Misuse) Error() string { return m.Err.Error() }
 
-// Failed prints err, and returns code as the exit status. Two error types override code: misuse
-// gives Usage, and signalled gives 128+n and prints nothing. If the signal is SIGINT and
-// lockersh has a terminal, failed ends lockersh with SIGINT instead of returning.
+// Failed prints err, and returns code as the exit status. Two error types override code: Misuse
+// gives Usage, and Signalled gives 128+n and prints nothing. If the signal is SIGINT and
+// lockersh has a terminal, Failed ends lockersh with SIGINT instead of returning.
 func Failed(code int, err error) int {
 	switch err := err.(type) {
 	case Signalled:
@@ -90,10 +90,10 @@ func Failed(code int, err error) int {
 		}
 		return 128 + int(err)
 	case Misuse:
-		fmt.Fprintf(outlet.Stderr, "%%Error: %v; see lockersh -h\n", err)
+		fmt.Fprintf(outlet.Stderr(), "%%Error: %v; see lockersh -h\n", err)
 		return Usage
 	}
-	fmt.Fprintln(outlet.Stderr, "lockersh:", err)
+	fmt.Fprintln(outlet.Stderr(), "lockersh:", err)
 	return code
 }
 

@@ -13,7 +13,9 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 )
 
-// CourierName is the process name of the courier, which brings the exit status of a job to the cluster after an outage.
+// This file has the courier, a background process that retries a release with the job's exit status after lockersh has exited.
+
+// CourierName is the process name of the courier.
 const CourierName = "lockersh-courier"
 
 // courierOrder is what a courier gets from lockersh, the shepherd or the keeper.
@@ -33,7 +35,7 @@ func (w *Will) StartCourier(r holder.Release) {
 		err = job.Send(courier, order, nil)
 	}
 	if err != nil {
-		fmt.Fprintf(outlet.Stderr, "lockersh: cannot start the process that reports the exit status later: %v; lockctl jobs may list this run as failed\n", err)
+		fmt.Fprintf(outlet.Stderr(), "lockersh: cannot start the process that reports the exit status later: %v; lockctl jobs may list this run as failed\n", err)
 	}
 }
 
@@ -57,5 +59,5 @@ func CourierMain(socket string) int {
 	return exitcode.Of(order.Hold.Open().Deliver(context.Background(), order.Release))
 }
 
-// MaxMessage is the largest size of the message that a keeper reads, in bytes.
+// MaxMessage is the largest size of the message that a background process gets from lockersh, in bytes.
 const MaxMessage = 8 << 20

@@ -1,2 +1,3 @@
-// Package heir describes a hold to the processes that outlive lockersh: the shepherd, the keeper and the courier.
+// Package heir hands a hold over to the processes that outlive lockersh. The shepherd is the parent of the command, the
+// keeper watches the command of --exec, and the courier retries a release.
 package heir

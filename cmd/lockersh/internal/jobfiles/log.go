@@ -21,6 +21,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has --log: it appends the job's output to a file, and sends the last lines to the cluster for lockctl logs.
+
 // outputTime is how long the report of a job's output may delay the release of its lock.
 const outputTime = 2 * time.Second
 
@@ -83,7 +85,7 @@ func (g *Log) Output() *os.File {
 // Note writes an error of lockersh to the file, and needs no copier.
 func (g *Log) Note(err error) { fmt.Fprintln(g.file, "lockersh:", err) }
 
-// LacksCopier reports whether startCopier has yet to start a process.
+// LacksCopier reports whether StartCopier has yet to start a process.
 func (g *Log) LacksCopier() bool { return g != nil && g.pipe != nil && !g.pipe.Started() }
 
 // StartCopier must be called before anything is written to the log. It may be repeated.
@@ -120,7 +122,7 @@ func (g *Log) Flush() {
 	err := g.Copier.Flush()
 	if err != nil && err.Error() != g.gaps {
 		g.gaps = err.Error()
-		fmt.Fprintf(outlet.Stderr, "lockersh: the log %s is incomplete: %v\n", transport.Printable(transport.FromUTF8(g.Path)), err)
+		fmt.Fprintf(outlet.Stderr(), "lockersh: the log %s is incomplete: %v\n", transport.Printable(transport.FromUTF8(g.Path)), err)
 	}
 }
 
@@ -131,7 +133,7 @@ func (g *Log) beginFlush() {
 	}
 }
 
-// settle makes all calls that the file server could block, so that report needs none.
+// settle makes all calls that the file server could block, so that Report needs none.
 func (g *Log) settle(t *netfs.Task) {
 	if g == nil {
 		return
@@ -182,7 +184,7 @@ func (g *Log) seekEnd() (int64, error) {
 // Announce tells the cluster the path, so that it is known even if this host dies.
 func (g *Log) Announce(ctx context.Context, l *client.Locker) {
 	if g != nil {
-		_ = l.ReportOutput(ctx, transport.Output{Path: transport.FromUTF8(g.Path)}) // report says if this does not work
+		_ = l.ReportOutput(ctx, transport.Output{Path: transport.FromUTF8(g.Path)}) // Report says if this does not work
 	}
 }
 
@@ -200,7 +202,7 @@ func (g *Log) Report(l *client.Locker, patience time.Duration) {
 		err = l.ReportOutput(ctx, o)
 	}
 	if err != nil && !errors.Is(err, client.ErrUnsupported) { // IPC::Locker keeps no output
-		fmt.Fprintf(outlet.Stderr, "lockersh: lockctl logs will lack this run, whose output is in %s: %v\n", transport.Printable(o.Path), err)
+		fmt.Fprintf(outlet.Stderr(), "lockersh: lockctl logs will lack this run, whose output is in %s: %v\n", transport.Printable(o.Path), err)
 	}
 }
 

@@ -22,6 +22,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file invalidates this host's NFS caches at the grant, so that the job reads what the last holder wrote: see package netfs.
+
 // Prepare is Refresher.Refresh for a hold of our own. It also notes the file systems of --files in the hold, so that
 // the node syncs them if the work ends without a flush. w is nil unless the hold can get further warnings.
 func (s Refresher) Prepare(ctx context.Context, l *client.Locker, signals <-chan os.Signal, w *work.Warnings) (shared string, f *keep.Failure) {
@@ -57,8 +59,6 @@ func (s Refresher) fileMounts(ctx context.Context) []fact.Mount {
 	}
 	return mounts
 }
-
-// This file refreshes the files of a job at its grant: see package netfs.
 
 // A Refresher prepares the files for one grant.
 type Refresher struct {

@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file reads and writes the environment variable in which a lockersh lists its hold for nested calls.
+
 // Variable lists the holds under which a command runs.
 const Variable = outer.Variable
 
@@ -25,7 +27,7 @@ type Hold struct {
 
 	EndsRest bool // see call.Call.endsRest
 
-	// Only insideVariable carries these fields.
+	// Only a token carries these fields.
 	Token string
 	Yielding
 }
@@ -34,7 +36,7 @@ func newOuterHold(h outer.Hold) Hold {
 	return Hold{Outer: h.Outer, PID: h.PID, Mode: h.Mode, Owner: h.Owner, Common: h.Common, Saved: h.Saved, EndsRest: h.EndsRest}
 }
 
-// Parse reads a value of nested.Variable.
+// Parse reads a value of [Variable].
 func Parse(value string) (list []Hold) {
 	for _, h := range outer.Current(value) {
 		list = append(list, newOuterHold(h))
@@ -42,7 +44,7 @@ func Parse(value string) (list []Hold) {
 	return list
 }
 
-// Words returns the hold's part of nested.Variable.
+// Words returns the hold's part of [Variable].
 func (h Hold) Words() []string {
 	if h.Fence == 0 { // a server of IPC::Locker gives no fences
 		return nil
@@ -64,5 +66,5 @@ const Exclusive = "exclusive"
 
 func (h Hold) InSlots() bool { return strings.HasPrefix(h.Mode, "slots") }
 
-// Inherited returns the value of nested.Variable, for which it may have to ask the ancestors of this process.
+// Inherited returns the value of [Variable], for which it may have to ask the ancestors of this process.
 var Inherited = sync.OnceValue(func() string { return job.Getenv(Variable) })

@@ -14,10 +14,12 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Mixed is the mode in nested.Variable of a hold with amounts by name. Only the cluster knows its parts.
+// This file decides whether an outer hold covers a request of --reentrant, and with which locks and slots.
+
+// Mixed is the mode in [Variable] of a hold with amounts by name. Only the cluster knows its parts.
 const Mixed = "mixed"
 
-// mixedShareOf is shareOf if the request or the outer hold has amounts by name.
+// mixedShareOf is ShareOf if the request or the outer hold has amounts by name.
 func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, error) {
 	l, err := client.New(*want)
 	if err != nil {
@@ -71,7 +73,7 @@ func partOf(want *client.Options, h client.HoldInfo, name string) (numbers []uin
 	return numbers[:min(int(take), len(numbers))], len(numbers) >= int(take)
 }
 
-// mode returns the mode of a hold for nested.Variable. numbered says that the hold has slot numbers.
+// ModeOf returns the mode of a hold for [Variable]. numbered says that the hold has slot numbers.
 func ModeOf(want *client.Options, numbered bool) string {
 	switch {
 	case want.Shared:

@@ -9,6 +9,8 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/outer"
 )
 
+// This file encodes a hold as a token, with which a Java or Node program names its own outer hold in a nested call.
+
 // These words of a token mark a hold with --replace, and one with --preemptible. The priority follows the latter.
 const (
 	replaceWord = "replace"
@@ -37,7 +39,7 @@ func TokenOf(h Hold) string {
 	return base64.RawURLEncoding.EncodeToString([]byte(strings.Join(words, " ")))
 }
 
-// ParseTokens reads a value of insideVariable. Like [outer.Parse], it skips what a later version may have written.
+// ParseTokens reads a list of tokens. Like [outer.Parse], it skips what a later version may have written.
 func ParseTokens(value string) (list []Hold) {
 	for token := range strings.FieldsSeq(value) {
 		text, err := base64.RawURLEncoding.DecodeString(token)

@@ -38,12 +38,13 @@ const (
 	maxQueued = 64
 )
 
-// An Outlet writes the messages of lockersh. While a job runs, the reader of a pipe may be gone or
+// A stream writes the messages of lockersh. While a job runs, the reader of a pipe may be gone or
 // asleep, and a file may be at its size limit. That must neither kill nor block lockersh, because the
 // job would die with it, or run on without its lock.
-type Outlet struct{ fd int }
+type stream struct{ fd int }
 
-var Stdout, Stderr = Outlet{syscall.Stdout}, Outlet{syscall.Stderr}
+func Stdout() io.Writer { return stream{syscall.Stdout} }
+func Stderr() io.Writer { return stream{syscall.Stderr} }
 
 type message struct {
 	fd      int
@@ -52,13 +53,15 @@ type message struct {
 }
 
 var (
-	// HasJob is set before the job starts. Until then, outlets behave like plain files, unless a file server could block them.
-	HasJob atomic.Bool
-	// WritesAtEnd is set for a job that may be restored, and then writes to our files with an offset of its own.
-	WritesAtEnd atomic.Bool
-	// unwritten counts the messages that are queued, or being written.
-	unwritten atomic.Int32
+	hasJob, writesAtEnd atomic.Bool
+	unwritten           atomic.Int32 // counts the messages that are queued, or being written
 )
+
+// NeverBlock must be called before the job starts. Until then, the streams behave like plain files, unless a file server could block them.
+func NeverBlock() { hasJob.Store(true) }
+
+// SetWritesAtEnd is for a job that may be restored, and then writes to our files with an offset of its own.
+func SetWritesAtEnd(on bool) { writesAtEnd.Store(on) }
 
 // streamFailure keeps a file server's error for the flush. The kernel reports a lost write only once for each
 // open file (fsync(2)), so a message may get the error that belongs to the job's output.
@@ -129,13 +132,13 @@ func (m message) write() {
 	}
 }
 
-func (o Outlet) Write(text []byte) (int, error) {
+func (o stream) Write(text []byte) (int, error) {
 	if out := redirected.Load(); out != nil {
 		return (*out).Write(text)
 	}
 	switch {
-	case HasJob.Load(), WritesAtEnd.Load(), len(netfs.Streams(o.fd)) > 0:
-	case o == Stdout:
+	case hasJob.Load(), writesAtEnd.Load(), len(netfs.Streams(o.fd)) > 0:
+	case o.fd == syscall.Stdout:
 		return os.Stdout.Write(text)
 	default:
 		return os.Stderr.Write(text)
@@ -159,8 +162,8 @@ func (o Outlet) Write(text []byte) (int, error) {
 // LeaveOutputs lets the caller's next command write behind the output of a job that has continued elsewhere.
 // It uses empty messages, so a file server that hangs delays our end no longer than any message.
 func LeaveOutputs() {
-	for _, o := range []Outlet{Stdout, Stderr} {
-		if WritesAtEnd.Load() && batch.MayLag(o.fd) {
+	for _, o := range []stream{{syscall.Stdout}, {syscall.Stderr}} {
+		if writesAtEnd.Load() && batch.MayLag(o.fd) {
 			_, _ = o.Write(nil)
 		}
 	}
@@ -176,7 +179,7 @@ func FlushMessages() {
 // WriteAll uses no os.File, which would end the process if the standard output or error is a broken pipe.
 func WriteAll(fd int, text []byte) error {
 	write := syscall.Write
-	if WritesAtEnd.Load() {
+	if writesAtEnd.Load() {
 		batch.CatchUp(fd) // an empty message does only this
 		write = batch.WriteAtEnd
 	}
@@ -193,7 +196,7 @@ func WriteAll(fd int, text []byte) error {
 // Notice prints a line unless quiet is set.
 func Notice(quiet bool, format string, args ...any) {
 	if !quiet {
-		fmt.Fprintf(Stderr, "lockersh: "+format+"\n", args...)
+		fmt.Fprintf(Stderr(), "lockersh: "+format+"\n", args...)
 	}
 }
 

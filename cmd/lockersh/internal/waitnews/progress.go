@@ -11,6 +11,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file reports the changes of a long wait for --verbose, such as a new holder or a better place in the queue.
+
 const (
 	// progressEvery is the least time between two reports of --verbose about one wait.
 	progressEvery = time.Minute

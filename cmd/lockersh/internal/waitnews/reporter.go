@@ -16,6 +16,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file chooses the messages of a wait, and describes a busy lock after --try or --timeout.
+
 // A Reporter tells the user why a request waits.
 type Reporter struct {
 	Locks                 []string
@@ -30,7 +32,7 @@ func (s Reporter) Watch(ctx context.Context, l *client.Locker, queued <-chan int
 			case <-queued:
 				told := s.ExplainWait(ctx, l)
 				look := func() []api.Why { return s.describeLocks(ctx, l) }
-				followWait(ctx, l.User(), told, look, func(line string) { fmt.Fprintln(outlet.Stderr, "lockersh: waiting:", line) })
+				followWait(ctx, l.User(), told, look, func(line string) { fmt.Fprintln(outlet.Stderr(), "lockersh: waiting:", line) })
 			case <-ctx.Done():
 			}
 		})
@@ -101,7 +103,7 @@ func (s Reporter) ExplainWait(ctx context.Context, l *client.Locker) (told []api
 	told = s.describeLocks(ctx, l)
 	for _, why := range told {
 		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
-			fmt.Fprintln(outlet.Stderr, "lockersh:", line)
+			fmt.Fprintln(outlet.Stderr(), "lockersh:", line)
 		}
 	}
 	return told

@@ -14,6 +14,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file warns of a wait that may never end: behind a silent host, a stuck hold, or a drain.
+
 // stuckEvery is the time between two looks at the server's news. If the news is overdue, the server must be
 // asked. Later waiters then look less often, so that a long queue causes little load.
 const stuckEvery = 3 * time.Second
@@ -72,7 +74,7 @@ func drainText(drain api.Pause) string {
 // ignores --quiet, because a schedule would otherwise stop for good without a word.
 func (s Reporter) ReportStuck(ctx context.Context, l *client.Locker) {
 	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
-		fmt.Fprintln(outlet.Stderr, "lockersh: not run:", stuckText(h)+waitAdvice(h))
+		fmt.Fprintln(outlet.Stderr(), "lockersh: not run:", stuckText(h)+waitAdvice(h))
 	}
 }
 

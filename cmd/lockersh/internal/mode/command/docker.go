@@ -14,6 +14,8 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 )
 
+// This file connects a job to the proxy of --docker (the relay), so that the job's containers keep its lock.
+
 // planRelay plans the relay for a job that is prepared. It returns nil without --docker. As a default,
 // that option does nothing on a host without an engine. If only the command implies it, it does nothing whenever no relay
 // can start. The job is then protected like a script: see followClients.

@@ -16,6 +16,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has the messages that the user sees while the command runs, such as for a lost lock or a pause.
+
 // lossText describes a loss. A guest whose parent is a job has no reservation that could be named.
 func lossText(loss client.Loss) string {
 	if loss.GivesWay() {
@@ -40,9 +42,9 @@ var remedies = map[handoff.Kind]string{
 	handoff.Kubernetes: "use --guests, and run the pod's command under lockersh --ticket",
 }
 
-// tellOfJob prints the holder's news of a job that runs below a shepherd. names is from heldNames.
+// tellOfJob prints the holder's news of a job that runs below a shepherd. names is from query.HeldNames.
 func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
-	say := func(format string, args ...any) { fmt.Fprintf(outlet.Stderr, "lockersh: "+format+"\n", args...) }
+	say := func(format string, args ...any) { fmt.Fprintf(outlet.Stderr(), "lockersh: "+format+"\n", args...) }
 	const unrenewed = "because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped"
 	switch t.News {
 	case holder.LockLost:

@@ -2,5 +2,5 @@
 
 package command
 
-// checkTree has nothing to add: checkSystem refuses the options that these systems cannot honour.
+// checkTree has nothing to add: package options refuses the options that these systems cannot honour.
 func checkTree() error { return nil }

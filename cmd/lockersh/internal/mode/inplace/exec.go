@@ -26,6 +26,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has both sides of --exec: lockersh, which takes the lock and calls execve, and the keeper, which releases the lock.
+
 // KeeperName is the process name of the keeper. With --exec, the command replaces lockersh, so the
 // keeper does the rest: it releases the lock after the command, or ends the command if the lock is lost.
 const KeeperName = "lockersh-keeper"
@@ -68,7 +70,7 @@ func Hold(s *call.Call) (code int, err error) {
 	}
 	// From here on, we return only if the command cannot run.
 	code, err = executeUnder(l, s, signals, keeper, id, mount)
-	if errors.As(err, new(exitcode.Signalled)) { // release first, because the function exitcode.Failed may not return after SIGINT
+	if errors.As(err, new(exitcode.Signalled)) { // release first, because exitcode.Failed may not return after SIGINT
 		s.Outcome.GiveBack(l, 0)
 		return code, err
 	}

@@ -21,6 +21,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has --release, which ends a hold that --for has taken.
+
 // checkWholeRelease returns an error if --take names another amount than the hold has.
 func (s *processCall) checkWholeRelease(h client.HoldInfo) error {
 	for _, name := range h.Locks {
@@ -36,7 +38,7 @@ func (s *processCall) checkWholeRelease(h client.HoldInfo) error {
 	return nil
 }
 
-// neighboursOfProcess is expectNeighbours for --release, which need not repeat the terms of the hold.
+// neighboursOfProcess is call.Call.ExpectNeighbours for --release, which need not repeat the terms of the hold.
 func (s *processCall) neighboursOfProcess() *netfs.Neighbours {
 	l, err := client.New(s.Request)
 	if err != nil {

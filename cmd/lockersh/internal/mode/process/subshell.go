@@ -11,6 +11,8 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
+// This file tells parallel subshells apart, so that they exclude each other.
+
 // In a subshell, $$ is still the pid of the main shell. So parallel subshells that run
 // "lockersh --for $$" all name one process, although each wants the lock for itself.
 //

@@ -11,6 +11,8 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
+// This file finds the subshells between lockersh and the process of --for, in /proc.
+
 // forkedOnly is PF_FORKNOEXEC: the process has executed no program since its fork. See the column F
 // of ps(1).
 const forkedOnly = 0x40

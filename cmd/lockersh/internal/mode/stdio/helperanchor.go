@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
+// This file has the helper's pool of workers that open anchors. An anchor is a connection that keeps a hold alive at this host's node.
+
 // maxAnchorWorkers is how many anchors a helper asks for at a time. All these requests go to the same node.
 const maxAnchorWorkers = 16
 

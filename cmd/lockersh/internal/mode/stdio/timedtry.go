@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
+// This file has a try with a timeout, such as Java's tryLock(time): a busy lock is then no failure of the job.
+
 // tryVariable has the value 1 if the --timeout of a --stdio call is that of a try. Like --try, such a call is no failed
 // job if the lock stays busy, and it gets a free lock however short its time is.
 const tryVariable = "LOCKER_TRY"
@@ -20,7 +22,7 @@ type timedTry struct {
 	busy  chan struct{} // gets a value when a server has queued the request
 }
 
-// makeTry turns --timeout into the limit of a try. The servers get at least shortestWait for their answer.
+// makeTry turns --timeout into the limit of a try. The servers get at least query.ShortestWait for their answer.
 func (s *stdioCall) makeTry() {
 	s.try = &timedTry{limit: s.Request.WaitLimit, busy: make(chan struct{}, 1)}
 	s.Request.WaitLimit = max(s.Request.WaitLimit, query.ShortestWait)

@@ -16,6 +16,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file saves a job with --checkpoint when a higher priority or a drain takes its lock, and prepares its restore.
+
 // givingWayTo says for whom a job gives way.
 func givingWayTo(why client.Loss) string {
 	if why.Cause == client.CauseDrained {
@@ -81,7 +83,7 @@ func (a *attempt) HasFinished() bool {
 		err = json.Unmarshal([]byte(text), &now)
 	}
 	if err != nil {
-		fmt.Fprintln(outlet.Stderr, "lockersh: cannot tell whether the command has finished:", err)
+		fmt.Fprintln(outlet.Stderr(), "lockersh: cannot tell whether the command has finished:", err)
 	}
 	return now.Ended >= a.will.Fence
 }

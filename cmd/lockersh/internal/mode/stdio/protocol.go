@@ -17,6 +17,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has the protocol of --stdio: JSON events on standard output, and exit statuses on standard input.
+
 // An event is a line that --stdio prints: see docs/reference/stdio.md.
 type event struct {
 	Event   string              `json:"event"`
@@ -39,7 +41,7 @@ type event struct {
 func emit(e event) {
 	var line bytes.Buffer
 	e.encode(&line)
-	_, _ = outlet.Stdout.Write(line.Bytes()) // a caller that has closed its end wants no events
+	_, _ = outlet.Stdout().Write(line.Bytes()) // a caller that has closed its end wants no events
 }
 
 // encode appends the event as one line.

@@ -2,6 +2,9 @@ package holder
 
 import "fmt"
 
+// This file has the status of a job's containers, as the relay reports it. The relay is the proxy for the Docker API that
+// --docker puts between the job and the engine.
+
 // A RelayReport is the answer of the relay of --docker to an order.
 type RelayReport struct {
 	Containers

@@ -20,7 +20,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file has the line of --verbose that says what happens to the lock if this host falls silent.
+// This file prints the line of --verbose that says what happens to the lock if this host loses contact with the cluster.
 
 // outlookInterval is the time between two looks of outlookTeller.watch.
 const outlookInterval = 2 * time.Second

@@ -14,6 +14,8 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 )
 
+// This file runs the command of --reentrant if an outer job already holds the lock.
+
 // Borrow runs the command under the share g of an outer hold.
 func Borrow(s *call.Call, g client.Grant) (code int, err error) {
 	err = call.WriteFence(s.Opt.FenceFD, s.CommonFence)

@@ -12,8 +12,10 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file warns a program whose call waits for a lock that its own thread or async context holds.
+
 // insideVariable lists the holds that the caller of --stdio has itself, and inside which it makes this call.
-// Each word is the field "hold" of an event "granted": see tokenOf.
+// Each word is the field "hold" of an event "granted": see nested.TokenOf.
 const insideVariable = "LOCKER_INSIDE"
 
 // watchEnclosing tells the caller if its request cannot be granted before an enclosing hold has ended. Only

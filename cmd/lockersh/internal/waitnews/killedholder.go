@@ -17,7 +17,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file frees a restarted pod. Without a node, the hold of its killed predecessor would wait for a person.
+// This file lets a waiter free the lock of a killed job on its own host, as after the restart of a pod. The waiter first
+// syncs that job's NFS writes. Without a node, such a hold would wait for a person.
 
 // syncAgainAfter follows a failed attempt. A mount may have been missing or stale only for a while.
 const syncAgainAfter = time.Minute

@@ -9,7 +9,9 @@ import (
 	"github.com/lockerd/lockerd/internal/host/threads"
 )
 
-// shortOfTasks returns errNoTasks for the driver.
+// This file starts the job's helper processes only if the limit of processes and threads (RLIMIT_NPROC, pids.max) leaves room.
+
+// shortOfTasks returns exitcode.ErrNoTasks for the driver.
 func shortOfTasks(shepherdDied bool) *keep.Failure {
 	return &keep.Failure{Status: exitcode.NoTasks, Err: exitcode.ErrNoTasks, ShortOfTasks: true, ShepherdDied: shepherdDied}
 }

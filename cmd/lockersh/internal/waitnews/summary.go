@@ -15,6 +15,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file has the one line that tells a user at a terminal who holds the lock, and the place in the queue.
+
 // announceAfter is how long lockersh waits before it tells the user at a terminal why.
 const announceAfter = 2 * time.Second
 

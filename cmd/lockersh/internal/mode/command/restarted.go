@@ -30,6 +30,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file holds the lock for a job that lockctl restart has restored from a checkpoint on this host.
+
 // KeepMoved is the main function for a job of lockctl restart: see batch.MovedOption.
 func KeepMoved(text string) int {
 	var m batch.Moved
@@ -60,7 +62,7 @@ func KeepMoved(text string) int {
 	if err != nil {
 		return exitcode.Failed(job.StartCode(err), err)
 	}
-	outlet.HasJob.Store(true)
+	outlet.NeverBlock()
 	exit, err := adoptMoved(j, jsonname.Decode(m.Socket), notice, success)
 	if err != nil {
 		// The hold stays as it is. If the job has not run, the end of the shepherd suspends it again.

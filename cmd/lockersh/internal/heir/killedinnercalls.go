@@ -20,6 +20,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file releases the locks of nested lockersh calls that were killed together with the job, on a host without a node.
+
 // ReleaseKilledParts releases the holds of inner calls with --files that have been killed together with the job j.
 // On a host without a node, nobody else has seen their end, and their pins would last for good.
 // It is an errand that acts just before the release. If it fails, lockctl why names the hold and the remedy.

@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
+// This file reads the private settings with which the clients for Java and Node start lockersh, and detaches it from its caller.
+
 // mannerVariable is private to the clients for Java and Node. It has these words, and lockersh skips all others:
 //
 //	lasting      no signal ends the wait for the lock, because the caller decides what a signal means

@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 )
 
+// This file detects that the shell's ">FILE" has truncated the output of a job that --once then skips.
+
 var errEmptied = errors.New("this call is skipped, but > has emptied its output file: run the job again without --once, and redirect inside the quoted command, or use >>")
 
 // hasEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",

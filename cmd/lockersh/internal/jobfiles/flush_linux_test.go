@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testfs"
 )
 
-// fileTools add to scriptTools. The directory nfs is this host's view of the directory export, so a write
+// fileTools add to shtest.ScriptTools. The directory nfs is this host's view of the directory export, so a write
 // to export stands for another host.
 const fileTools = `
 export LOCKERD_CLIENT_CONFIG=$PWD/client.toml

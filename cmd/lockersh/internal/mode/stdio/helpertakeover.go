@@ -110,7 +110,7 @@ func (s stdioCall) adopt(o orphan) {
 		}
 	}
 	if err != nil {
-		fmt.Fprintf(outlet.Stderr, "lockersh: %s stays held, because the hold of a killed lockersh cannot be taken over: %v; see lockctl why\n", s.ShownNames(), err)
+		fmt.Fprintf(outlet.Stderr(), "lockersh: %s stays held, because the hold of a killed lockersh cannot be taken over: %v; see lockctl why\n", s.ShownNames(), err)
 	}
 }
 

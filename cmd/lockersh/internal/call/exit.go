@@ -15,6 +15,8 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 )
 
+// This file ends a call: it prints the error, and returns the exit status.
+
 // End records a failed call, prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
 func (s *Call) End(code int, err error) int {
 	defer s.Files.Log.Close()
@@ -30,7 +32,7 @@ func (s *Call) End(code int, err error) int {
 	switch {
 	case errors.Is(err, client.ErrSkipped):
 		if s.Opt.Verbose {
-			fmt.Fprintln(outlet.Stderr, "lockersh:", err)
+			fmt.Fprintln(outlet.Stderr(), "lockersh:", err)
 		}
 		return 0
 	case err == nil, s.Opt.Quiet && (errors.As(err, new(exitcode.Busy)) || errors.Is(err, exitcode.ErrInputEnded)):
@@ -49,7 +51,7 @@ func ReportUnreleased(names string, patience time.Duration, err error) {
 	if errors.Is(err, context.DeadlineExceeded) {
 		cause = "no lock server has answered within " + patience.String()
 	}
-	fmt.Fprintf(outlet.Stderr, "lockersh: cannot release the lock %s: %s; the cluster will release it when it learns of the end of the command or of the lease\n", names, cause)
+	fmt.Fprintf(outlet.Stderr(), "lockersh: cannot release the lock %s: %s; the cluster will release it when it learns of the end of the command or of the lease\n", names, cause)
 }
 
 // NoteUnstarted returns the status for keep.GiveBack. If the command itself is the cause, the log gets the error.
@@ -74,6 +76,6 @@ func (s *Call) explainNotFound() {
 	}
 	cause := badstart.OfScript(s.Opt.Program)
 	if cause != "" {
-		fmt.Fprintf(outlet.Stderr, "lockersh: cannot run %q: %s\n", s.Opt.Program, cause)
+		fmt.Fprintf(outlet.Stderr(), "lockersh: cannot run %q: %s\n", s.Opt.Program, cause)
 	}
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
+// This file finds out how the process of --exec or --stdio has ended, and tells the cluster if its children still keep the lock.
+
 // cutShortPause comes before each try of noteCutShort. Most jobs end right after their process, and need no note.
 const cutShortPause = 2 * time.Second
 

@@ -10,6 +10,8 @@ import (
 	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
+// This file keeps lockersh alive after its last event, until the cluster has confirmed the release.
+
 // callerInterval is the time between two looks whether the caller of --stdio still runs.
 const callerInterval = time.Minute
 

@@ -21,6 +21,8 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// This file handles a call that runs inside another job: it reuses the outer lock (--reentrant, --ticket), or detects a deadlock with it.
+
 // runInside runs the command under the outer hold h, whose share g covers the request.
 func (s *Call) runInside(ctx context.Context, m Mode, h nested.Hold, g *client.Grant) (code int, err error) {
 	s.CommonFence = h.Common
@@ -200,7 +202,7 @@ func (s *Call) watchDeadlock(ctx context.Context) error {
 		return len(s.Request.Locks)-len(held) < query.WantedNames(&s.Request, h.InSlots())
 	})
 	if i < 0 {
-		fmt.Fprintf(outlet.Stderr, "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
+		fmt.Fprintf(outlet.Stderr(), "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
 	}
 	remedy := s.SelfWaitRemedy(ctx, s.Outer)
@@ -216,7 +218,7 @@ func (s *Call) watchDeadlock(ctx context.Context) error {
 		case state != "" && state == last:
 			return fmt.Errorf("%w: %s; this lockersh runs inside that hold, and would wait forever: %s", client.ErrDeadlock, cycle, remedy)
 		case state == "" && !warned:
-			fmt.Fprintf(outlet.Stderr, "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless that hold ends first: %s\n", cycle, remedy)
+			fmt.Fprintf(outlet.Stderr(), "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless that hold ends first: %s\n", cycle, remedy)
 			warned = true
 		}
 		last = state

@@ -20,7 +20,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file has the files of a job, and flushes them before its release: see package netfs.
+// This file lists the files of a job, and flushes their cached writes to the file server before the release: see package netfs.
 
 const (
 	// ExitFiles is the status if the files cannot be refreshed or flushed.
@@ -88,7 +88,7 @@ func (f Set) FlushAll(ctx context.Context) holder.Flushed {
 		worthTelling := len(f.Paths) > 0 || time.Since(began) >= briefStall
 		if worthTelling && !f.quiet {
 			tell.Do(func() {
-				fmt.Fprintf(outlet.Stderr, "lockersh: the lock lasts until the file server has all writes; now at %s\n", transport.Printable(p.Path))
+				fmt.Fprintf(outlet.Stderr(), "lockersh: the lock lasts until the file server has all writes; now at %s\n", transport.Printable(p.Path))
 			})
 		}
 		return nil

@@ -35,7 +35,7 @@ func (in *input) readTurn(r *bufio.Reader) {
 	}
 }
 
-// awaitTurn takes its time from --timeout, but allows for shortestWait, so that a short time still gets a free lock.
+// awaitTurn takes its time from --timeout, but allows for query.ShortestWait, so that a short time still gets a free lock.
 func (s stdioCall) awaitTurn() (code int, err error) {
 	if s.session.behind == 0 {
 		return 0, nil

@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
-// This file waits for the last calls of a job that a signal has ended: see package settle.
+// This file delays the release of a killed job's lock until its NFS requests in flight have ended: see package settle.
 
 // writesOf returns the writes that keep the lock after a kill, or the zero value.
 func (f Set) writesOf(a holder.Flush) fact.Writes {
@@ -29,7 +29,7 @@ func (f Set) writesOf(a holder.Flush) fact.Writes {
 	return fact.Writes{}
 }
 
-// flushKilled is flush for such a job. For hurried, see settle.Host.
+// flushKilled is FlushAll for a killed job. For hurried, see settle.Host.
 //
 // The flush takes the place of the node's sync, which no signal could interrupt, and which waits for other jobs too.
 // Files outside --files need no flush: the job's processes have ended, and close(2) has sent their writes.
@@ -52,7 +52,9 @@ func (f Set) flushKilled(ctx context.Context, l *client.Locker, writes fact.Writ
 		w.AllMounts = false
 		text := explain.KeptByWait(w)
 		if !f.quiet {
-			tell.Do(func() { fmt.Fprintf(outlet.Stderr, "lockersh: the job has ended, but the lock is kept by %s\n", text) })
+			tell.Do(func() {
+				fmt.Fprintf(outlet.Stderr(), "lockersh: the job has ended, but the lock is kept by %s\n", text)
+			})
 		}
 		_ = l.KeptFor(ctx, fact.KeptWrites, text) // only an explanation is lost
 	})
@@ -69,7 +71,7 @@ func asTask(call func(device string) error) func(context.Context, string) error 
 	}
 }
 
-// FlushAfterExit is flushUnder for work that is not our child. Older kernels may not tell whether a signal has ended it.
+// FlushAfterExit is FlushUnder for work that is not our child. Older kernels may not tell whether a signal has ended it.
 func (f Set) FlushAfterExit(l *client.Locker, exit *pidfd.Exit) func(context.Context, holder.Flush) holder.Flushed {
 	return func(ctx context.Context, a holder.Flush) holder.Flushed {
 		if writes := f.writesOf(a); !a.Killed && writes.KeepLock() {

@@ -13,6 +13,8 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 )
 
+// This file asks the servers for their default failover time, which a job without --failover takes.
+
 // siteTerms returns nil unless the job may take the failover time of the servers.
 func (s commandCall) siteTerms() *options.SiteTerms {
 	if s.Opt.SiteTerms == nil || s.MovesWithOuterJob() {

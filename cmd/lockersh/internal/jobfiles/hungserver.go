@@ -11,7 +11,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file keeps lockersh from waiting in silence, or beyond --timeout, for a file server that hangs.
+// This file keeps lockersh from waiting in silence, or beyond --timeout, for an NFS server that hangs.
 
 // briefStall is how long a file server may stall unnoticed by a job without --files. Such a job waits no longer
 // for its refresh, and gets no message before, because cron would mail it.
@@ -51,10 +51,10 @@ func (w Wait) Slow() func(netfs.Progress) error {
 			return ServerHangs(p.Path)
 		case w.Quiet, !w.Asked && time.Since(start) < briefStall:
 		case p.Stalled():
-			stalled.Do(func() { fmt.Fprintln(outlet.Stderr, "lockersh: waiting for the file server of", path) })
+			stalled.Do(func() { fmt.Fprintln(outlet.Stderr(), "lockersh: waiting for the file server of", path) })
 		default:
 			busy.Do(func() {
-				fmt.Fprintf(outlet.Stderr, "lockersh: still refreshing, now at %s after %d files; name less with --files to start sooner\n", path, p.Files)
+				fmt.Fprintf(outlet.Stderr(), "lockersh: still refreshing, now at %s after %d files; name less with --files to start sooner\n", path, p.Files)
 			})
 		}
 		return nil

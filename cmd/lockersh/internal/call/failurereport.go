@@ -14,6 +14,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
+// This file reports a call that ends without running its job to the cluster, so that lockctl jobs lists it as failed.
+
 // FailureReportTime is how long the report of a failed call may delay the exit.
 const FailureReportTime = 1800 * time.Millisecond
 
@@ -33,7 +35,7 @@ type Outcome struct {
 	Unrestored bool           // the latest attempt could not restore the job
 	GaveWay    bool           // the job waits to continue, and the cluster keeps its run open until it does so anywhere
 
-	// CallerLeft says that the caller of --stdio has stopped waiting. callerStatus is 0 unless that is a failure.
+	// CallerLeft says that the caller of --stdio has stopped waiting. CallerStatus is 0 unless that is a failure.
 	CallerLeft   bool
 	CallerStatus int
 }
@@ -46,7 +48,7 @@ func (c *Outcome) Leave(l *client.Locker) {
 	c.noteAway(l)
 }
 
-// LeaveIfNew is leave before ReleaseNew, which gives no earlier hold back.
+// LeaveIfNew is Leave before ReleaseNew, which gives no earlier hold back.
 func (c *Outcome) LeaveIfNew(l *client.Locker, earlier []uint64) {
 	if !slices.Contains(earlier, l.Fence()) {
 		c.Leave(l)
@@ -72,7 +74,7 @@ func (c *Outcome) comeBack() {
 	c.away = nil
 }
 
-// GiveBack releases a grant that the call cannot use. If status is 0, reportFailure must follow.
+// GiveBack releases a grant that the call cannot use. If status is 0, ReportFailure must follow.
 func (c *Outcome) GiveBack(l *client.Locker, status int) {
 	if status == 0 {
 		c.Leave(l)

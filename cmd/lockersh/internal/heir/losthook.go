@@ -12,6 +12,8 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 )
 
+// This file runs the user's hook of --on-lost-run when the job has lost its lock.
+
 // LostHook runs the command of --on-lost-run.
 type LostHook struct {
 	Command     string        // empty without that option
@@ -27,7 +29,7 @@ func LostVariables(l *client.Locker, commonFence uint64, cause string, pid int) 
 	return append(call.LockVariables(g), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }
 
-// Start starts the command, if there is one. The parameters are those of lostVariables.
+// Start starts the command, if there is one. The parameters are those of LostVariables.
 func (h *LostHook) Start(l *client.Locker, cause string, pid int) {
 	if h.Command == "" {
 		return
@@ -37,7 +39,7 @@ func (h *LostHook) Start(l *client.Locker, cause string, pid int) {
 	go func() {
 		defer close(h.done)
 		if err := job.RunAside(h.Command, env); err != nil {
-			fmt.Fprintln(outlet.Stderr, "lockersh: the command of --on-lost-run has failed:", err)
+			fmt.Fprintln(outlet.Stderr(), "lockersh: the command of --on-lost-run has failed:", err)
 		}
 	}()
 }
