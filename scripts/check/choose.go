@@ -92,7 +92,7 @@ func (c *choice) markImporters() {
 	for steps := 1; len(last) > 0; steps++ {
 		var next []string
 		for dir, p := range c.packages {
-			if !c.affected(dir) && slices.ContainsFunc(p.imports, func(i string) bool { return slices.Contains(last, i) }) {
+			if !c.affected(dir) && slices.ContainsFunc(p.needs(), func(i string) bool { return slices.Contains(last, i) }) {
 				c.distance[dir], next = steps, append(next, dir)
 			}
 		}
@@ -178,15 +178,56 @@ func (c *choice) changedInput(d *decl, files []string) (why string) {
 	return why
 }
 
-// fuzzed returns the packages with a fuzz target that uses a name from a changed file.
+// testsChangedPackage reports whether p holds tests for the changed code of another package. A package tests the parts
+// below its folder, as fsm does for fsm/schema. It also tests each of its imports that has no tests.
+func (c *choice) testsChangedPackage(p *pkg) bool {
+	for dir, other := range c.packages {
+		if !c.codeChanged(dir) {
+			continue
+		}
+		isPart := strings.HasPrefix(dir, p.dir+"/")
+		if isPart || p.importsAnywhere(dir) && len(other.tests()) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// fuzzed returns the packages with a fuzz target that uses a name from a changed file, or that may test a changed package.
 func (c *choice) fuzzed() (dirs []string) {
 	for _, p := range c.picks {
-		changed := slices.DeleteFunc(slices.Clone(p.decls), func(d *decl) bool { return !slices.Contains(c.changes, change{path: d.file}) })
-		if slices.ContainsFunc(p.usersOf(changed), func(d *decl) bool { return strings.HasPrefix(d.names[0], "Fuzz") }) {
+		targets := p.decls
+		if !c.testsChangedPackage(p.pkg) {
+			targets = p.usersOf(c.changedFor(p.pkg))
+		}
+		if slices.ContainsFunc(targets, (*decl).isFuzzTarget) {
 			dirs = append(dirs, p.dir)
 		}
 	}
 	return dirs
+}
+
+// changedFor returns p's declarations in changed files, and those of its tests that use a name from a changed file of an import.
+func (c *choice) changedFor(p *pkg) (changed []*decl) {
+	hasChanged := func(d *decl) bool { return slices.Contains(c.changes, change{path: d.file}) }
+	imported := map[string]bool{}
+	for dir, other := range c.packages {
+		if !c.codeChanged(dir) || !p.importsAnywhere(dir) {
+			continue
+		}
+		for _, d := range other.decls {
+			for _, name := range d.names {
+				selector := "." + strings.TrimPrefix(name, ".")
+				imported[selector] = imported[selector] || hasChanged(d)
+			}
+		}
+	}
+	for _, d := range p.decls {
+		if hasChanged(d) || isTest(d.file) && slices.ContainsFunc(d.uses, func(name string) bool { return imported[name] }) {
+			changed = append(changed, d)
+		}
+	}
+	return changed
 }
 
 // vetted returns the edited packages, and those whose tagged files the change reaches. Only vet compiles such files.

@@ -125,6 +125,53 @@ func TestPlanHasTheStepsForAFile(t *testing.T) {
 	}
 }
 
+func goFile(name, text string) txtar.File {
+	return txtar.File{Name: name, Data: []byte("package p\n" + text)}
+}
+
+// After a split, the tests of the moved code often stay where they were.
+func TestPackageThatHoldsTheTestsIsRacedAndFuzzed(t *testing.T) {
+	small := smallTree(t,
+		goFile("log/log.go", `import "@log/codec"`),
+		goFile("log/log_test.go", `func FuzzEntry() { Apply() }`),
+		goFile("log/codec/codec.go", `import "@log/internal/wire"`),
+		goFile("log/internal/wire/wire.go", `func Number() {}`),
+		goFile("log/internal/wire/wire_test.go", `func TestNumber() {}`),
+		goFile("names/parse.go", `func Split() {}`),
+		goFile("names/print.go", `func Print() {}`),
+		goFile("names/names_test.go", `func TestPrint() {}`),
+		goFile("limits/limits.go", `func Check() {}`),
+		goFile("port/port.go", `import ("@names"; "@limits")`),
+		goFile("port/port_test.go", `func FuzzLine() { read() }; func read() { names.Split() }`),
+	)
+	for file, want := range map[string]string{
+		"log/codec/codec.go":             "race detector: log; fuzz: log",
+		"log/internal/wire/wire.go":      "race detector: log/internal/wire, log; fuzz: log",
+		"log/internal/wire/wire_test.go": "race detector: log/internal/wire",
+		"limits/limits.go":               "race detector: port; fuzz: port",
+		"names/parse.go":                 "race detector: names; fuzz: port",
+		"names/print.go":                 "race detector: names",
+	} {
+		steps := slices.DeleteFunc(titles(makePlan(choose(small, []change{{path: file}}), "", hasAll).then), func(title string) bool {
+			return !strings.HasPrefix(title, "race") && !strings.HasPrefix(title, "fuzz")
+		})
+		if got := strings.Join(steps, "; "); got != want {
+			t.Errorf("%s has the steps %q, want %q", file, got, want)
+		}
+	}
+}
+
+func TestProgramThatAHelperBuildsChoosesTheUsersOfTheHelper(t *testing.T) {
+	small := smallTree(t,
+		goFile("cmd/tool/main.go", ""),
+		goFile("tooltest/main.go", `func Main() { testenv.BuildWith(flags, dir, "tool") }`),
+		goFile("part/part_test.go", `import "@tooltest"; func TestMain() { tooltest.Main() }; func TestPart() {}`),
+	)
+	if got := picked(choose(small, []change{{path: "cmd/tool/main.go"}})); got != "part" {
+		t.Errorf("got %q, want part", got)
+	}
+}
+
 func TestEachSystemTestIsInOnePart(t *testing.T) {
 	small := smallTree(t)
 	var args []string

@@ -141,7 +141,8 @@ func (p *planner) addSystemTests(chosen pick) {
 
 func (p *planner) addRace() {
 	own := slices.DeleteFunc(slices.Clone(p.picks), func(chosen pick) bool {
-		return chosen.nearness > 0 || chosen.dir == systemTests || p.moduleOf(chosen.dir) != "."
+		testsChange := chosen.nearness == 0 || p.testsChangedPackage(chosen.pkg)
+		return !testsChange || chosen.dir == systemTests || p.moduleOf(chosen.dir) != "."
 	})
 	if len(own) == 0 {
 		return
@@ -248,7 +249,7 @@ func (p *planner) explain() {
 	p.leftOut = append(p.leftOut,
 		"the tests that the change does not reach, and the linters for unchanged packages",
 		"most rounds of the simulations and random tests (make sim)",
-		"the race detector for slow tests and for unchanged packages (make race)",
+		"the race detector for slow tests and for the other packages (make race)",
 		"unless a step names them: that the mutants and the mistakes still compile (go test ./jepsen/overlay ./jepsen/mistakes)",
 		"unless a step names them: faults, exported names, ports, packages and NFS (.ci/run), and fuzzing (make fuzz)",
 	)

@@ -20,6 +20,7 @@ type decl struct {
 
 	// All paths are relative to the top folder.
 	inputs   []string // the files, folders and programs that it reaches from its own folder; see covers
+	programs []string // the inputs that it builds by a literal name
 	mentions []string // its strings that may name a file, from the top folder or from its own
 	unclear  bool     // it may have inputs that its text does not show
 }
@@ -36,6 +37,8 @@ func (d *decl) isTestFunc() bool {
 	return isTest(d.file) && testName.MatchString(d.names[0]) && !d.runsAlways()
 }
 
+func (d *decl) isFuzzTarget() bool { return d.isTestFunc() && strings.HasPrefix(d.names[0], "Fuzz") }
+
 // runsAlways reports whether d takes effect although no test names it.
 func (d *decl) runsAlways() bool {
 	return slices.Contains([]string{"TestMain", "init", "_"}, d.names[0])
@@ -49,6 +52,7 @@ func declsOf(file string, syntax *ast.File) (decls []*decl) {
 			continue
 		}
 		ast.Inspect(node, d.visit)
+		d.inputs = append(d.inputs, d.programs...)
 		if d.unclear {
 			inputs, listed := hiddenInputs[file]
 			if !listed {
@@ -162,9 +166,9 @@ func (d *decl) readPrograms(helper string, args []ast.Expr) {
 		case name == "":
 			d.unclear = true
 		case name[0] == '.':
-			d.inputs = append(d.inputs, path.Join(path.Dir(d.file), name))
+			d.programs = append(d.programs, path.Join(path.Dir(d.file), name))
 		default:
-			d.inputs = append(d.inputs, "cmd/"+name)
+			d.programs = append(d.programs, "cmd/"+name)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func TestTablesFitTheCheckout(t *testing.T) {
 	})
 
 	t.Run("each path exists", func(t *testing.T) {
-		lists := []string{systemTests}
+		lists := slices.Concat([]string{systemTests}, readEverything, portedPrograms)
 		for _, inputs := range hiddenInputs {
 			lists = append(lists, inputs)
 		}

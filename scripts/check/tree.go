@@ -169,6 +169,22 @@ func (t *tree) ported() (dirs []string) {
 	return dirs
 }
 
+// needs returns the packages that p imports, and the programs that it builds for the tests of other packages.
+func (p *pkg) needs() []string {
+	dirs := slices.Clone(p.imports)
+	for _, d := range p.decls {
+		if !isTest(d.file) {
+			dirs = append(dirs, d.programs...)
+		}
+	}
+	return dirs
+}
+
+// importsAnywhere reports whether the code or the tests of p import a package directly.
+func (p *pkg) importsAnywhere(dir string) bool {
+	return slices.Contains(p.imports, dir) || slices.Contains(p.testImports, dir)
+}
+
 // tests returns the names of the tests, fuzz targets and examples, in the order of their files.
 func (p *pkg) tests() (names []string) {
 	for _, d := range p.decls {
