@@ -57,7 +57,7 @@ var linters = []rule{
 var suites = []rule{
 	{paths: "staticcheck.conf", command: "make lint"},
 	{paths: "go.mod go.sum scripts/vulncheck", command: "make vulncheck", needs: []string{"curl"}},
-	{paths: "scripts/apidiff", command: "make apidiff", needs: []string{history}},
+	{paths: "scripts/apidiff scripts/apidiff.awk", command: "make apidiff", needs: []string{history}},
 	{paths: "scripts/vet-ports", command: "make ports"},
 	{paths: "scripts/demo", command: "make demo"},
 	{paths: packaging + "deploy/debian scripts/deb scripts/test-deb", command: "make debtest", needs: []string{root, "dpkg-deb"}},

@@ -2,6 +2,7 @@ package module_test
 
 import (
 	"os"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -36,5 +37,33 @@ func TestOnlyPublicPackagesPromiseTheirNames(t *testing.T) {
 	}
 	if found != len(public) {
 		t.Errorf("found %d of the public packages %v", found, public)
+	}
+}
+
+func TestAPIDiffAcceptsOnlyTheAnnouncedChange(t *testing.T) {
+	const change = "client: Try: changed from func() to func(int)"
+	for _, c := range []struct {
+		name, changelog, report string
+		passes                  bool
+	}{
+		{"no change", "", "", true},
+		{"an addition", "", "Compatible changes:\n- client: Try: added", true},
+		{"the exact change", "### Upgrade\n- Pass 0: `client: Try: changed\n  from func() to func(int)`.", "Incompatible changes:\n- " + change, true},
+		{"only the name", "### Upgrade\n- `Try` gives up.", "Incompatible changes:\n- " + change, false},
+		{"another change", "### Upgrade\n- `client: Try: changed from func() to func(bool)`", "Incompatible changes:\n- " + change, false},
+		{"another package", "### Upgrade\n- `freezer: Try: removed`", "Incompatible changes:\n- client: Try: removed", false},
+		{"another section", "### Upgrade\n### Clients\n- `" + change + "`", "Incompatible changes:\n- " + change, false},
+		{"an unknown heading", "", "Other changes:\n- " + change, false},
+	} {
+		awk := exec.Command("awk", "-f", "scripts/apidiff.awk", t.TempDir()+"/changelog", "-")
+		err := os.WriteFile(awk.Args[3], []byte(c.changelog), 0o600)
+		if err != nil {
+			t.Fatal(err)
+		}
+		awk.Stdin = strings.NewReader(c.report)
+		out, err := awk.CombinedOutput()
+		if (err == nil) != c.passes || strings.Contains(string(out), "BREAK") == c.passes {
+			t.Errorf("%s: got %v, want a pass: %v\n%s", c.name, err, c.passes, out)
+		}
 	}
 }
