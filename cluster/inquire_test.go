@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -168,5 +169,49 @@ func TestSimulatedAgentAppliesItsOwnLockRules(t *testing.T) {
 		}
 		hide(q.leader, hidden)
 		q.compare()
+	})
+}
+
+// Large questions that wait together may share one answer, but only if they agree in every field.
+func TestSimulatedWaitingQuestionsGetTheirOwnAnswers(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		s := newSim(t, 1)
+		defer s.close()
+		q := &inquiry{t: t, leader: s.leader()}
+		q.addHolds("a/", 1)
+		q.addHolds("b/", 2)
+		q.addHolds("c/", 4)
+		srv, open := q.leader.server, make(chan struct{})
+		var asking sync.WaitGroup
+		asking.Go(func() { _ = srv.bulk.listings.Do(t.Context(), func() { <-open }) })
+		time.Sleep(time.Second) // until the gate is taken
+		for _, c := range []struct {
+			ask   question.Question
+			holds int
+		}{
+			{question.Question{Topic: question.Locks}, 7},
+			{question.Question{Topic: question.Locks}, 7},
+			{question.Question{Topic: question.Locks, Prefix: "a/"}, 1},
+			{question.Question{Topic: question.Locks, Prefix: "b/"}, 2},
+			{question.Question{Topic: question.Locks, User: "nobody"}, 0},
+			{question.Question{Topic: question.Locks, Sight: access.Sight{{Prefix: "c/", Hides: true}}}, 3},
+			{question.Question{Topic: question.Waiters, Prefix: "a/"}, 0},
+		} {
+			asking.Go(func() {
+				b, err := srv.answerQuestion(t.Context(), c.ask.Encode())
+				select {
+				case <-open:
+				default:
+					t.Errorf("%+v has not waited at the gate", c.ask)
+				}
+				a, decodeErr := question.DecodeAnswer(b)
+				if err != nil || decodeErr != nil || len(a.Locks.Holds) != c.holds {
+					t.Errorf("%+v: got %d holds, want %d (%v, %v)", c.ask, len(a.Locks.Holds), c.holds, err, decodeErr)
+				}
+			})
+		}
+		time.Sleep(time.Second) // until all wait
+		close(open)
+		asking.Wait()
 	})
 }
