@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -131,17 +132,28 @@ const undrawnFlags = "" +
 	"checkpointable checkpoint-zstd checkpoint-trust checkpoint-setuid checkpoint-accept checkpoint-wait"
 
 func TestFatesKnowEachFlagOfLockersh(t *testing.T) {
-	text, err := os.ReadFile("../../cmd/lockersh/internal/options/help.go")
-	groups := regexp.MustCompile(`(?m)^\t\{"[^"]*ptions[^"]*", "([^"]+)"\},$`).FindAllSubmatch(text, -1)
-	if len(groups) == 0 {
+	files, err := filepath.Glob("../../cmd/lockersh/internal/options/[^.]*.go")
+	var flags []string
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, group := range regexp.MustCompile(`\{\s*"[A-Z][^"]*ptions[^"]*",\s*"([a-z -]+)",?\s*\}`).FindAllSubmatch(text, -1) {
+			flags = append(flags, strings.Fields(string(group[1]))...)
+		}
+	}
+	if len(flags) == 0 {
 		t.Fatal("cannot read the options of lockersh: ", err)
 	}
-	for _, group := range groups {
-		for flag := range strings.FieldsSeq(string(group[1])) {
-			if !slices.Contains(slices.Concat(fullDeck().options, strings.Fields(undrawnFlags)), flag) {
-				t.Errorf("add --%s to fateOptions, or to undrawnFlags if it cannot change the fate of a lock", flag)
-			}
+	for _, flag := range flags {
+		if !slices.Contains(slices.Concat(fullDeck().options, strings.Fields(undrawnFlags)), flag) {
+			t.Errorf("add --%s to fateOptions, or to undrawnFlags if it cannot change the fate of a lock", flag)
 		}
+	}
+	err = allAmong(flags, strings.Fields(undrawnFlags)...)
+	if err != nil {
+		t.Error("the groups of lockersh's help have lost a flag of undrawnFlags: ", err)
 	}
 }
 

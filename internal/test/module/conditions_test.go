@@ -5,13 +5,12 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"slices"
 	"strings"
 	"testing"
 )
 
 // deciding lists the packages that decide the fate of a lock or a job, and the checker of the simulation. A reader must be able
-// to check their rules, and those of the lock table.
+// to check their rules, and those of the lock table. The packages below each one count too.
 var deciding = []string{
 	"internal/holding/holder", "internal/holding/keep", "internal/holding/herd",
 	"cluster/internal/evidence", "internal/job", "cmd/lockersh-docker", "cluster/simulation",
@@ -20,10 +19,14 @@ var deciding = []string{
 func TestLongMixedConditionsHaveNamedParts(t *testing.T) {
 	all := packages(t)
 	checkers := 0
-	for _, dir := range slices.Concat(deciding, tablePackages(t)) {
-		if len(all[dir]) == 0 {
-			t.Errorf("%s has no Go files: correct the list", dir)
+	dirs := tablePackages(t)
+	for _, top := range deciding {
+		if len(all[top]) == 0 {
+			t.Errorf("%s has no Go files: correct the list", top)
 		}
+		dirs = append(dirs, all.matching(patterns("./"+top+"/..."))...)
+	}
+	for _, dir := range dirs {
 		for _, name := range all[dir] {
 			isChecker := strings.HasPrefix(name, "cluster/simulation/check_")
 			if isChecker {

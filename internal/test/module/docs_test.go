@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -46,19 +45,25 @@ func TestLinksInTheInstalledManualAreValid(t *testing.T) {
 	checkLinks(t, dir)
 }
 
+// pagesBelow returns the paths of all Markdown files.
+func pagesBelow(t *testing.T, top string) (pages []string) {
+	t.Helper()
+	err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && !isHidden(d) && filepath.Ext(path) == ".md" {
+			pages = append(pages, path)
+		}
+		return err
+	})
+	if err != nil || len(pages) < 20 {
+		t.Fatalf("found %d pages, error %v; want at least 20 pages", len(pages), err)
+	}
+	return pages
+}
+
 func checkLinks(t *testing.T, top string) {
 	t.Helper()
-	pages := 0
-	err := filepath.WalkDir(top, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || isHidden(d) || filepath.Ext(path) != ".md" {
-			return err
-		}
-		pages++
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
+	for _, path := range pagesBelow(t, top) {
+		for _, m := range link.FindAllStringSubmatch(readText(t, path), -1) {
 			to, fragment, _ := strings.Cut(m[1], "#")
 			if strings.Contains(to, "://") {
 				continue
@@ -75,10 +80,6 @@ func checkLinks(t *testing.T, top string) {
 				t.Errorf("%s links to %s, which does not exist", path, m[1])
 			}
 		}
-		return nil
-	})
-	if err != nil || pages < 20 {
-		t.Errorf("found %d pages, error %v; want at least 20 pages", pages, err)
 	}
 }
 
@@ -99,35 +100,15 @@ func TestPagesThatReleasesNameExist(t *testing.T) {
 	}
 }
 
-// The pages of lockersh and lockerd must mention all options of their program.
-func TestOptionsAreDocumented(t *testing.T) {
-	option := regexp.MustCompile(`\bfs\.\w+\([^"\n]*"([a-z][a-z0-9-]+)"|\bact\.\w+\("([a-z][a-z0-9-]+)"`)
-	for program, page := range map[string]string{"lockersh/internal/options": "docs/reference/lockersh.md", "lockerd": "docs/reference/lockerd.md"} {
-		source, err := os.ReadFile("cmd/" + program + "/flags.go")
-		if err != nil {
-			t.Fatal(err)
-		}
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		found := option.FindAllStringSubmatch(string(source), -1)
-		if len(found) < 15 {
-			t.Errorf("found %d options in the source of %s, want at least 15", len(found), program)
-		}
-		for _, m := range found {
-			if name := m[1] + m[2]; !regexp.MustCompile("--" + name + `[^\w-]`).Match(text) {
-				t.Errorf("%s does not mention --%s", page, name)
-			}
-		}
-	}
-}
-
 // One table explains every cause that a client can report for a lost lock.
 func TestCausesOfALossAreDocumented(t *testing.T) {
 	_, table, _ := strings.Cut(readText(t, "docs/reference/lockersh.md"), "\n| cause |")
 	table, _, _ = strings.Cut(table, "\n\n")
-	causes := regexp.MustCompile(`\bCause\w+ += "(\w+)"`).FindAllStringSubmatch(readText(t, "client/hold.go"), -1)
+	all, cause := packages(t), regexp.MustCompile(`\bCause\w+ += "([\w-]+)"`)
+	var causes [][]string
+	for _, file := range all.code(t, all.matching("./client ./client/internal/...")...) {
+		causes = append(causes, cause.FindAllStringSubmatch(readText(t, file), -1)...)
+	}
 	if len(causes) < 10 {
 		t.Errorf("found %d causes in the client's source, want at least 10", len(causes))
 	}
@@ -149,39 +130,6 @@ func TestManualListsItsPages(t *testing.T) {
 		for _, page := range pages {
 			if !strings.Contains(index, "("+strings.TrimPrefix(page, "docs/")+")") {
 				t.Errorf("docs/README.md does not list %s", page)
-			}
-		}
-	}
-}
-
-// The docs and the Makefile select tests by "go test -run". Each name must match a test.
-func TestTestsNamedInDocsExist(t *testing.T) {
-	testenv.Sequential(t)
-	var tests []string
-	for _, files := range packages(t) {
-		for _, f := range files {
-			if !strings.HasSuffix(f, "_test.go") {
-				continue
-			}
-			for _, m := range regexp.MustCompile(`(?m)^func (Test\w+)`).FindAllStringSubmatch(readText(t, f), -1) {
-				tests = append(tests, m[1])
-			}
-		}
-	}
-	pages, err := filepath.Glob("docs/*/[^.]*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("found no pages: %v", err)
-	}
-	for _, page := range append(pages, "README.md", "CONTRIBUTING.md", "jepsen/README.md", "bench/figures.md", "Makefile") {
-		for _, m := range regexp.MustCompile(`go test[^\n|]* -run '?([^' \n\x60]+)`).FindAllStringSubmatch(readText(t, page), -1) {
-			pattern := strings.ReplaceAll(m[1], "$$", "$")
-			if strings.Trim(pattern, "^$-") == "" {
-				continue // the command runs only benchmarks
-			}
-			for name := range strings.SplitSeq(strings.Trim(pattern, "^()$"), "|") {
-				if !slices.ContainsFunc(tests, func(test string) bool { return strings.Contains(test, name) }) {
-					t.Errorf("%s selects the test %s, which does not exist", page, name)
-				}
 			}
 		}
 	}

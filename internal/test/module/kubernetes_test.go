@@ -135,7 +135,7 @@ func TestManifestsUseProgramsAndOptionsThatExist(t *testing.T) {
 	if folders["pidwatch"] == "" {
 		t.Error("the image lacks pidwatch, which lockerd-copy needs")
 	}
-	folders["lockersh"] += "/internal/options"
+	all := packages(t)
 	for file, pod := range shippedPods(t) {
 		for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 			words := slices.Concat(c.Command, c.Args)
@@ -147,10 +147,11 @@ func TestManifestsUseProgramsAndOptionsThatExist(t *testing.T) {
 				t.Errorf("%s runs %s in %s, which lacks that program", file, words[0], c.Image)
 				continue
 			}
+			options := optionsOf(t, all, path.Clean(folder))
 			for _, word := range words[1:] {
 				name, isOption := strings.CutPrefix(word, "--")
 				name, _, _ = strings.Cut(name, "=")
-				if isOption && name != "" && !strings.Contains(readText(t, folder+"/flags.go"), `"`+name+`"`) {
+				if isOption && name != "" && !slices.Contains(options, name) {
 					t.Errorf("%s: %s has no option --%s", file, words[0], name)
 				}
 			}

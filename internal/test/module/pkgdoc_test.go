@@ -2,10 +2,7 @@ package module_test
 
 import (
 	"go/ast"
-	"go/parser"
 	"go/token"
-	"io/fs"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -134,57 +131,7 @@ func receiver(d *ast.FuncDecl) *ast.Ident {
 	}
 }
 
-func parse(t *testing.T, name string) *ast.File {
-	t.Helper()
-	f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments|parser.SkipObjectResolution)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return f
-}
-
 func firstLine(s string) string {
 	s, _, _ = strings.Cut(s, "\n")
 	return s
 }
-
-// packages returns the Go files of each directory below the module's root. The keys are
-// directories, the values are paths.
-func packages(t *testing.T) map[string][]string {
-	t.Helper()
-	all := map[string][]string{}
-	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case d.IsDir() && (d.Name() == "testdata" || path != "." && isHidden(d)):
-			return fs.SkipDir
-		case !d.IsDir() && !isHidden(d) && strings.HasSuffix(path, ".go"):
-			dir := filepath.ToSlash(filepath.Dir(path))
-			all[dir] = append(all[dir], path)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(all) < 3 {
-		t.Fatalf("found only the packages %v", slices.Sorted(maps.Keys(all)))
-	}
-	return all
-}
-
-// tablePackages returns fsm and all packages below it, so that a new part of the lock table is checked at once.
-func tablePackages(t *testing.T) []string {
-	t.Helper()
-	dirs := slices.DeleteFunc(slices.Sorted(maps.Keys(packages(t))), func(dir string) bool { return !isOfTable(dir) })
-	if len(dirs) == 0 {
-		t.Fatal("found no package of the lock table")
-	}
-	return dirs
-}
-
-func isOfTable(dir string) bool { return strings.HasPrefix(dir+"/", "fsm/") }
-
-// isHidden reports whether the name begins with a dot. Emacs marks an edited file with a dangling link of such a name.
-func isHidden(d fs.DirEntry) bool { return strings.HasPrefix(d.Name(), ".") }
