@@ -40,6 +40,32 @@ func (s *siteHistory) pool(name string) *poolHistory {
 	return s.pools[name]
 }
 
+// noteLimits reads the commands, because the table lacks a limit that a later command of the same entry has replaced.
+// Such a limit has still refused the waiters that exceed it.
+func (f *fates) noteLimits(e schema.Entry, o schema.Outcome) {
+	for i, p := range e.Proposals {
+		c, isLimit := p.Command.(schema.SetSlots)
+		if isLimit && o.Results[i].Code == schema.Done {
+			f.pool(c.Lock).store(c)
+		}
+	}
+}
+
+func (pool *poolHistory) store(c schema.SetSlots) {
+	if limit := time.Duration(c.MaxHold) * time.Millisecond; limit > 0 && pool.maxHold[limit] == nil {
+		pool.maxHold[limit] = new(timeline)
+	}
+	for limit, history := range pool.maxHold {
+		history.add(c.MaxHold == millis(limit))
+	}
+	pool.stored.add(c.Count > 0)
+	pool.fair.add(c.Fair)
+	pool.inOrder.add(!c.Fair)
+	for n := range uint32(fateSlots) {
+		pool.capped[n].add(c.PerUser == n)
+	}
+}
+
 // noteStops is called after each entry.
 func (f *fates) noteStops(m *fsm.Machine) {
 	pauses := m.Pauses()
@@ -58,23 +84,10 @@ func (f *fates) noteStops(m *fsm.Machine) {
 			}
 		}
 	}
-	for _, p := range m.Pools() {
-		pool, limit := f.pool(p.Lock), time.Duration(p.MaxHold)*time.Millisecond
-		if limit > 0 && pool.maxHold[limit] == nil {
-			pool.maxHold[limit] = new(timeline)
-		}
-	}
 	for name, pool := range f.pools {
 		pool.paused.add(len(pauses.Covering([]string{name}, "")) > 0)
-		pool.stored.add(m.Pools().Of(name).Count > 0)
-		for limit, history := range pool.maxHold {
-			history.add(m.Pools().Of(name).MaxHold == millis(limit))
-		}
-		pool.fair.add(m.Pools().Of(name).Fair)
-		pool.inOrder.add(!m.Pools().Of(name).Fair)
 		for n := range uint32(fateSlots) {
 			pool.stopped[n].add(slices.ContainsFunc(pauses.OfSlots(name), func(p schema.Paused) bool { return p.Slot == n }))
-			pool.capped[n].add(m.Pools().PerUser(name) == n)
 		}
 	}
 }
