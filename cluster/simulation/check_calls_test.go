@@ -65,8 +65,7 @@ func (j *fateJob) hasMissedSaveTime() bool {
 
 func (j *fateJob) mayStayUnsaved() bool {
 	h := j.hold()
-	dependsOnDrain := j.has("preemptible") || j.host.upgradeAt > 0 // in the released format, only --keep-unsaved keeps a job
-	mayBeEnded := dependsOnDrain && !h.Details().MayStay
+	mayBeEnded := j.has("preemptible") && !h.Details().MayStay
 	mayRunOn := h.Ending == nil || h.Ending.Cause == schema.CauseDrained && !mayBeEnded
 	return h.stands() && mayRunOn
 }

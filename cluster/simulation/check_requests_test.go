@@ -70,15 +70,10 @@ func (j *fateJob) repeats(r *fateJob) bool {
 	return j.request.Once > 0 && j.sharesScheduleWith(r) && !r.began.IsZero() && r.fence() < j.fence()
 }
 
-// sharesScheduleWith reports whether a run of r makes the call skip in every format.
+// sharesScheduleWith reports whether a run of r makes the call skip.
 func (j *fateJob) sharesScheduleWith(r *fateJob) bool {
 	mayBeSameJob := j.givenName() == "" || r.givenName() == "" || j.givenName() == r.givenName()
 	return r.request.Once > 0 && mayBeSameJob
-}
-
-// mayBeSkippedBy knows that a run from the released format counts for all jobs of its lock.
-func (j *fateJob) mayBeSkippedBy(r *fateJob) bool {
-	return j.sharesScheduleWith(r) || r.request.Once > 0 && j.host.upgradeAt > 0
 }
 
 // repeatExcuses let a job with --once follow the run of its charge.
@@ -301,12 +296,12 @@ var refusalExcuses = []excuse{
 	{lockershPage, "[skip the command](#once-per-schedule) if another run began within this time", func(j *fateJob, _ *holdFate) bool {
 		return j.isRefusedWith(client.ErrSkipped) && j.hasRival(func(r *fateJob) bool {
 			grantCounts := !j.request.Retry && (r.granted || !r.began.IsZero())
-			return j.mayBeSkippedBy(r) && (r.finished || grantCounts)
+			return j.sharesScheduleWith(r) && (r.finished || grantCounts)
 		})
 	}},
 	{lockershPage, "A run counts from the grant, so the job may not run at all if its host dies just then", func(j *fateJob, _ *holdFate) bool {
 		hasUnusedGrant := func(r *fateJob) bool {
-			return j.mayBeSkippedBy(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
+			return j.sharesScheduleWith(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
 		}
 		return j.isRefusedWith(client.ErrSkipped) && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
 	}},

@@ -456,13 +456,13 @@ var unseenEndExcuses = []excuse{
 		return j.needsNoStatus() && h.released && isExcusable
 	}},
 	{lockctlPage, "A call is skipped, replaced, or cancelled with `lockctl cancel` or Ctrl-C", func(j *fateJob, _ *holdFate) bool {
-		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.mayBeSkippedBy(r) && r.lastHold().job != nil })
+		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.sharesScheduleWith(r) && r.lastHold().job != nil })
 		return j.began.IsZero() && wouldBeSkipped
 	}},
 }
 
-// needsNoStatus is true for a job without a name, and for one that may have ended in the released format.
-func (j *fateJob) needsNoStatus() bool { return j.jobName() == "" || j.host.upgradeAt > 0 }
+// needsNoStatus is true for a job without a name.
+func (j *fateJob) needsNoStatus() bool { return j.jobName() == "" }
 
 // wasNeverAnswered is true if only the request has got through a partition, and its call could never repeat it.
 func (h *holdFate) wasNeverAnswered() bool {

@@ -104,8 +104,7 @@ func (f *fates) judgeSequel(j *fateJob, saved *holdFate) {
 	for _, fence := range slices.Sorted(maps.Keys(f.holds)) {
 		other := f.holds[fence]
 		isBetween := fence > saved.Fence && fence < j.fence() && slices.Contains(other.Locks, j.lock)
-		mayBeUnrecorded := other.Run == nil && f.upgradeAt > 0 // the released format lacks such holds after a kill
-		if isBetween && !mayBeUnrecorded && other.hasHadWork() && !j.has("preemptible") {
+		if isBetween && other.hasHadWork() && !j.has("preemptible") {
 			f.fail(j.lock, "INTRUDED: %s continues, although %s has had the lock since its checkpoint", j, other.job)
 		}
 	}
