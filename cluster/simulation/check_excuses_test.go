@@ -462,6 +462,9 @@ func (j *fateJob) hasReachedLimit() bool {
 	if p, isExtended := j.host.extended[j.hold()]; isExtended {
 		return time.Until(p.to) < tick
 	}
+	if j.renewsLimit() && !j.began.IsZero() {
+		return time.Since(j.hold().limitBegan()) >= j.request.HoldLimit-time.Millisecond
+	}
 	return j.has("hold") && j.hasHeldFor(j.request.HoldLimit)
 }
 

@@ -54,6 +54,7 @@ func (f *fates) judgeProgress(j *fateJob) {
 	limit(settleTime, steady && alone && j.holds() && h.KeptBy() == "", "STUCK: the hold of %s does not name the rest of its job")
 	limit(settleTime, steady && j.lacksAnchor(), "UNPROTECTED: %s has no anchor beside its node")
 	f.judgeCalls(j, steady, limit)
+	f.judgeScriptCalls(j, inContact, limit)
 
 	now := time.Now()
 	leader, nodeIsAway := f.leader(), j.host.node == nil || j.host.brokenLinks() == fateServers
@@ -214,7 +215,7 @@ func (f *fates) askWhy(h *holdFate) {
 		case why.Queue > 0 && h.needsPowerSwitch(): // close demands its end
 		case explain.Stuck(told), told.Suspended != nil, told.Reserved, why.Queue == 0, j.terms.Failover > f.term, j.parent != nil:
 			f.note(j.lock, "an operator frees the lock of %s", j)
-			f.breakHold(h, true)
+			f.breakNow(h)
 		}
 	})
 }
@@ -226,7 +227,7 @@ var delayExcuses = []excuse{
 	}},
 	{guarantees, "at the end of the lease; after the limit and the [notice]", func(j *fateJob, h *holdFate) bool {
 		leaseRuns := j.lease && h.isWithin(j.terms.Lease, h.renewed)
-		limitRuns := j.has("hold") && h.Ending == nil && h.isWithin(j.request.HoldLimit, h.granted)
+		limitRuns := j.has("hold") && h.Ending == nil && h.isWithin(j.request.HoldLimit, h.limitBegan())
 		noticeRuns := h.Ending != nil && h.EndingTime() > 0 && h.isWithin(j.request.Notice+j.terms.Failover, h.toldLast)
 		mayWait := j.terms.Failover <= j.site.term // otherwise the run would take too long
 		timeRuns := leaseRuns || limitRuns || noticeRuns

@@ -324,6 +324,15 @@ var refusalExcuses = []excuse{
 		nodeIsAway := j.host.hindered.divideLast(nodeRestartTime).longestClear < reconnectTime
 		return j.isRefusedWith(errUnwatched) && (nodeIsAway || j.task.hindered.divideLast(nodeRestartTime).longestClear < reconnectTime)
 	}},
+	{lockershPage, "or if that hold is ending, as after a break or at its time limit", func(j *fateJob, _ *holdFate) bool {
+		isEnding := j.hasHad(func(h *holdFate) bool { return !h.lost.IsZero() }) // the answer with its grant has not arrived
+		return j.isRefusedWith(client.ErrRefused) && j.has("for") && isEnding
+	}},
+	{lockershPage, "To get that time, give `--notice` yourself. This needs a node on the host", func(j *fateJob, _ *holdFate) bool {
+		now := time.Now()
+		lacksNode := j.host.hindered.affects(now, now) || j.hinderedSince(now)
+		return j.isRefusedWith(errUnwatched) && j.has("hold") && lacksNode
+	}},
 	{"guides/pools.md", "A request for more than the cap is refused, and so is one for the whole pool", func(j *fateJob, _ *holdFate) bool {
 		return j.isRefusedWith(client.ErrRefused) && j.lender() == nil && j.size() > j.lowestCap(j.task.asked)
 	}},

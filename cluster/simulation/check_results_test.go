@@ -85,14 +85,6 @@ func (j *fateJob) jobName() string {
 	return j.givenName()
 }
 
-// hasUserOf knows that Go programs have a user of their own.
-func (j *fateJob) hasUserOf(r *fateJob) bool {
-	if j.has("program") || r.has("program") {
-		return j.has("program") == r.has("program")
-	}
-	return j.user() == r.user()
-}
-
 // redoes reports whether the call does the work of an earlier one with its name. An implied name needs the same
 // program too. But --for has none, so a given name is enough to repeat it.
 func (j *fateJob) redoes(r *fateJob) bool {
@@ -101,7 +93,7 @@ func (j *fateJob) redoes(r *fateJob) bool {
 	}
 	isSameProgram := j.request.Command == r.request.Command
 	isNameEnough := j.givenName() != "" && (r.givenName() != "" || r.request.Command == "")
-	return j.hasUserOf(r) && (isSameProgram || isNameEnough)
+	return j.user() == r.user() && (isSameProgram || isNameEnough)
 }
 
 // hasDoneItsWork is false for a call that has never begun.
@@ -537,7 +529,7 @@ func (h *holdFate) endedUnheardBesideClone() bool {
 // hasOutlastedLimit goes by the holder's clock, which counts outages too. Its client then reports the loss itself.
 func (h *holdFate) hasOutlastedLimit() bool {
 	j := h.job
-	return j.has("hold") && !j.vanished.Before(j.wrapper.kernel.timeOf(j.grant.Since+j.request.HoldLimit-clockStep)) && !h.succeeded
+	return j.has("hold") && !j.renewsLimit() && !j.vanished.Before(j.wrapper.kernel.timeOf(j.grant.Since+j.request.HoldLimit-clockStep)) && !h.succeeded
 }
 
 // hasFailed reports whether the process was killed, or has exited with an error. It accepts nil.

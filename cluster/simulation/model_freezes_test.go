@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -53,6 +54,10 @@ func (b blow) freeze() {
 	b.note("", "an operator orders %+v; on %s: %q", request, z.unlucky, z.mishap)
 	b.onSomeNode(func(ctx context.Context, n *simNode) {
 		id, err := n.OpenOrder(ctx, request, operator)
+		if leader := b.leadingNode(); access.IsAgentLimit(err) && leader != nil { // the operator follows the refusal's advice
+			b.locked(func() { b.reached["access limit-agents"] = true })
+			id, err = leader.OpenOrder(ctx, request, operator)
+		}
 		if err != nil {
 			return
 		}

@@ -64,6 +64,7 @@ type fateJob struct {
 	wrongSince map[string]time.Time // see judgeProgress
 	conduct
 	nesting
+	knownFaults
 
 	ticket         string       // for its guests
 	grant          client.Grant // zero while it waits
@@ -82,6 +83,7 @@ type fateJob struct {
 	reaperKilled   bool         // a fault has killed the last of lockersh and the shepherd
 	shepherdKilled bool         // so no process can go on with a release after lockersh
 	releases       bool         // it has sent its release
+	isCalling      bool         // its script waits for the answer to a renewal or a release
 	saved, moved   bool         // by lockctl checkpoint, and by lockctl restart
 	vanished       time.Time
 	leftQueue      time.Time     // the table's latest event about its wait

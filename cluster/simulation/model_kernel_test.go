@@ -157,6 +157,7 @@ type fateProcess struct {
 	kernel *fateKernel
 	pid    int32
 	job    *fateJob
+	login  string
 
 	namespace string // see origin
 	isFirst   bool   // of its namespace
@@ -183,7 +184,7 @@ type fateProcess struct {
 
 // spawn needs f.mu. Its pids are above those of real processes, which a node would find in /proc.
 func (k *fateKernel) spawn(j *fateJob) *fateProcess {
-	p := &fateProcess{kernel: k, pid: int32(1<<22 + 1 + len(k.processes)), job: j, namespace: j.namespace()}
+	p := &fateProcess{kernel: k, pid: int32(1<<22 + 1 + len(k.processes)), job: j, login: j.user(), namespace: j.namespace()}
 	k.processes[p.pid] = p
 	return p
 }
@@ -270,7 +271,7 @@ func (p *fateProcess) exit() {
 func (p *fateProcess) client(holder *fateProcess) *clienthost.Process {
 	k := p.kernel
 	return &clienthost.Process{
-		Host: k.host.name, Boot: p.origin().String(), PID: int(holder.pid), Start: 1, Dial: p.dial,
+		Host: k.host.name, Boot: p.origin().String(), PID: int(holder.pid), Start: 1, Login: p.login, Dial: p.dial,
 		Clock:   func() time.Duration { p.awaitTurn(); return k.uptime() },
 		DialTie: p.dialTie, NewEstate: func() tie.Estate { return fateEstate{p} }, Ended: p.wouldReport,
 		Sole: p.soleTies(),
@@ -316,6 +317,7 @@ func (p *fateProcess) dial(ctx context.Context, server string) (net.Conn, error)
 		p.dials++
 		w = p.job.openWay(p, h.serverAt(server))
 		from, refused = fmt.Sprint(p.address(), "-", p.dials), p.noSockets > 0 && h.ctx.Err() == nil
+		p.introduce(from, w.to)
 	})
 	var c net.Conn
 	err := error(syscall.EMFILE)
@@ -360,6 +362,7 @@ func (c *fateConn) Write(b []byte) (int, error) {
 	p, verb := c.process, string(verbOfMessage.Find(b))
 	p.do(func() {
 		p.job.lastConn = c.Conn
+		p.job.noteAccess(verb, p.kernel.host.callerAt(c.LocalAddr()))
 		p.job.pass("before-message", "before-"+verb)
 	})
 	p.awaitTurn()

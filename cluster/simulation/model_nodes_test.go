@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/lockerd/lockerd/cluster"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/datadir"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/simhooks"
@@ -22,6 +23,7 @@ type simNode struct {
 	*cluster.Node
 	simhooks.Server // zero for an agent
 	gossip          simhooks.Gossip
+	access          *access.Control
 	dead            chan struct{} // closed when the node is killed
 }
 
@@ -36,7 +38,7 @@ func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 		Name: h.name, Version: "test", Agent: h.kind == agentHost, Servers: h.peers, BootstrapExpect: len(h.peers), Stores: h.disk,
 		Clients: []net.Listener{tieListener{h.listen(simPort(h.name)), h.fates, n}}, Dial: n.dialer(h), HangupGrace: fateGrace, LongWait: h.longWait(),
 		Host: h.hostname, SimulatedBoot: k.boot.String(), Processes: k.open, Sync: k.sync, PidstatPort: -1, Logger: testLogger(h.name),
-		Access:   cluster.Access{Plaintext: "any", Break: "any"},
+		Access:   h.accessSettings(),
 		Executor: fateExecutor{h}, Memory: 256 << 20,
 		Simulation: &simhooks.Hooks{
 			Machine:     &datadir.Machine{Name: h.hostname, Boot: k.boot.ID(), Cards: h.cards},
@@ -45,6 +47,10 @@ func (h *fateHost) openNode(k *fateKernel, past []string) *simNode {
 			LiveServers: h.liveServers,
 			Format:      h.knownFormat(),
 			Gossips:     func(g simhooks.Gossip) { n.gossip = g },
+			Access: func(a *access.Control) {
+				n.access = a
+				a.SimulateClients(h.callerAt)
+			},
 			Opened: func(s simhooks.Server) {
 				n.Server = s
 				s.Replica.Exclusive(func(*fsm.View) { s.Replica.History = judgedHistory{s.Replica.History, h.fates} })

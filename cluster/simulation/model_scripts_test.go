@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -13,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // This file has the holds that outlast the program which has asked for them: those of lockctl reserve and of
@@ -67,7 +69,7 @@ var errUnwatched = errors.New("no node watches the script")
 // runFor is lockersh --for, and then its teller, which has the signal of --on-lost. The job's wrapper is the script.
 func (j *fateJob) runFor() error {
 	f, p := j.host.fates, j.shepherd
-	o := j.askOptions(p)
+	o := j.scriptOptions(p, j.locks())
 	grant, err := j.lockForScript(o)
 	if err != nil {
 		p.reportFailure(o, holder.StatusUnavailable, err)
@@ -102,6 +104,13 @@ func (j *fateJob) runFor() error {
 	return nil
 }
 
+// scriptOptions returns the options of a call with --for that names these locks. Its id is no secret.
+func (j *fateJob) scriptOptions(p *fateProcess, locks []string) client.Options {
+	o := j.askOptions(p)
+	o.Locks, o.Request = locks, transport.RequestOfProcess(j.wrapper.pid, o.Simulated.Start, o.Simulated.Boot, locks)
+	return o
+}
+
 // lockForScript takes the lock, and makes sure that a node watches the script.
 func (j *fateJob) lockForScript(o client.Options) (client.Grant, error) {
 	f, anchor := j.host.fates, fateAnchorCopy{process: j.shepherd}
@@ -119,7 +128,7 @@ func (j *fateJob) lockForScript(o client.Options) (client.Grant, error) {
 		switch {
 		case err == nil, errors.Is(err, client.ErrLost), f.ctx.Err() != nil:
 			return grant, err
-		case time.Now().After(giveUp):
+		case time.Now().After(giveUp), j.has("hold"): // the time limit runs already
 			return grant, fmt.Errorf("%w: %v", errUnwatched, err)
 		}
 	}
@@ -128,20 +137,65 @@ func (j *fateJob) lockForScript(o client.Options) (client.Grant, error) {
 // runScript works, and then calls lockersh --release, or just ends.
 func (j *fateJob) runScript(told latch) error {
 	f, p := j.host.fates, j.wrapper
+	stopRenewing := j.startRenewing()
 	wasTold := j.awaitEnd(told)
 	if wasTold {
 		time.Sleep(between(j.rng, 0, j.terms.Grace))
 	}
 	p.do(func() { j.ended, j.finished = true, !wasTold })
+	stopRenewing()
 	if j.plan.dice%3 == 0 {
 		return nil
 	}
-	l, err := client.Adopt(j.holdOptions(p), j.grant)
+	named := j.locks()
+	if j.releasesChosenLock() {
+		named = j.grant.Locks
+	}
+	o := j.scriptOptions(p, named)
+	o.Locks = j.grant.Locks
+	o.Simulated.Start = 0 // otherwise Relinquish would look for the process in the real /proc
+	ctx, cancel := context.WithTimeout(f.ctx, holder.ReleaseTime)
+	defer cancel()
+	return j.callInScript(ctx, o, (*client.Locker).Relinquish)
+}
+
+// releasesChosenLock is true for a script that calls --release with --lock $LOCKER_LOCK.
+func (j *fateJob) releasesChosenLock() bool { return j.has("choice") && j.plan.dice%3 == 1 }
+
+// renewsLimit is true for most scripts with --hold.
+func (j *fateJob) renewsLimit() bool { return j.has("for") && j.has("hold") && j.plan.dice/4%4 > 0 }
+
+// startRenewing starts a loop in the script's background that repeats --for --hold. The function stop waits for its last call.
+func (j *fateJob) startRenewing() (stop func()) {
+	ctx, cancel := context.WithCancel(j.host.ctx)
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for j.renewsLimit() && ctxtime.Sleep(ctx, j.request.HoldLimit/4) == nil {
+			keeps := false // the judge knows one hold for each job, so a script that has lost its lock asks for no new one
+			j.wrapper.do(func() { keeps = j.hold().lost.IsZero() })
+			if keeps {
+				_ = j.callInScript(j.host.ctx, j.scriptOptions(j.wrapper, j.locks()), (*client.Locker).Lock) // the script works on
+			}
+		}
+	})
+	return func() {
+		cancel()
+		loop.Wait()
+	}
+}
+
+// callInScript is a further lockersh of the script, which renews or releases its hold.
+func (j *fateJob) callInScript(ctx context.Context, o client.Options, call func(*client.Locker, context.Context) error) error {
+	l, err := client.New(o)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	ctx, cancel := context.WithTimeout(f.ctx, holder.ReleaseTime)
-	defer cancel()
-	return l.Unlock(ctx)
+	j.wrapper.do(func() { j.isCalling = true })
+	err = call(l, ctx)
+	j.wrapper.do(func() {
+		j.isCalling = false
+		j.host.judgeScriptAnswer(j, err)
+	})
+	return err
 }

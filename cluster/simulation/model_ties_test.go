@@ -40,6 +40,7 @@ func (p *fateProcess) dialTie(ctx context.Context, server string) (net.Conn, err
 			from += "-local"
 		}
 		h.ties[from] = t
+		p.introduce(from, h.serverAt(server))
 		if time.Since(p.job.task.asked) < tick { // the first request waits a moment for the ties
 			p.job.openWay(p, h.serverAt(server)).closed = true
 		}

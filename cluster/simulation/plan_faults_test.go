@@ -135,7 +135,7 @@ func init() { // the faults start jobs, which refer to the list
 		{"clone", func(j *fateJob) bool { return j.host.kind == agentHost && j.host.clone == nil }, blow.startClone},
 
 		// The operator.
-		{"break", hasHold, func(b blow) { b.breakHold(b.job.hold(), false) }},
+		{"break", hasHold, blow.breakAsUser},
 		{"forget", anyJob, blow.forget},
 		{"drain", anyJob, func(b blow) {
 			name := b.host.name
@@ -321,10 +321,15 @@ func (b blow) startClone() {
 
 const operator = "operator"
 
-// breakHold breaks as lockctl does, and for every fourth fence as IPC::Locker does.
-func (f *fates) breakHold(h *holdFate, now bool) {
+// breakOf returns the command of lockctl, and for every fourth fence that of IPC::Locker.
+func breakOf(h *holdFate, now bool) schema.Break {
+	return schema.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 1}
+}
+
+// breakNow is an operator's lockctl break --now.
+func (f *fates) breakNow(h *holdFate) {
 	h.broken = true
-	c := schema.Break{Locks: h.Locks, Fence: h.Fence, By: operator, Now: now, Wary: !now && h.Fence%4 != 1}
+	c := breakOf(h, true)
 	f.inBackground(func() { f.submit(c) })
 }
 

@@ -34,6 +34,8 @@ type fates struct {
 	ticks int          // of the judge
 	lags  atomic.Int64 // since the last tick
 
+	callers sync.Map // the access.Caller of each client's address
+
 	mu      sync.Mutex             // guards the fields below, and all that changes in hosts, processes and jobs
 	kernels map[string]*fateKernel // by boot, with the past ones
 	jobs    []*fateJob             // those that are not over

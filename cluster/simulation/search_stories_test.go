@@ -22,6 +22,8 @@ var rareGoals = map[string][]string{
 	"a-program-hangs-up-and-returns":                                 {"command HangUp"},
 	"a-restarted-pod-syncs-for-its-killed-predecessor":               {"command NoteGone", "command Synced", "fault restart-pod", "call waiter-syncs"},
 	"a-saved-job-is-killed-at-its-restart":                           {"command Suspend", "command Resume", "cause resumed", "fault move"},
+	"a-script-renews-its-limit-while-its-agent-is-down":              {"access LOCK"},
+	"a-shepherd-moves-its-hold-through-a-server":                     {"access MOVE"},
 	"a-silent-host-is-switched-off-while-its-jobs-are-hard-to-pause": {"cause power-switch", "fault continue", "fault hang-engine"},
 	"an-operator-extends-one-reservation-and-shortens-another":       {"command Extend", "fault extend"},
 	"an-operator-forgets-a-schedule":                                 {"command DropSchedules", "fault unschedule"},

@@ -13,6 +13,7 @@ import (
 // Process is all that a client learns from its kernel.
 type Process struct {
 	Host, Boot string
+	Login      string // the name of its user, or ""
 	PID        int
 	Start      uint64
 
