@@ -17,13 +17,21 @@ import (
 
 // These tests upgrade clusters whose format is below schema.OldestFormat.
 
-// oldCluster starts three servers and an agent of the first release, with a hold of the lock "kept".
-func oldCluster(t *testing.T) (f *farm.Farm, program string) {
-	program = filepath.Join(programsOf(t, firstRelease), "lockerd")
-	f = start(t, farm.Options{Binary: program, Servers: 3, Agents: 1})
-	ready(t, f)
-	must(t, connect(t, f.Nodes[0].Client()).lock("ann", "kept", grantTime))
-	return f, program
+// withOldClusters runs a test for the earliest and the latest of these formats. Each run gets three servers and an agent
+// with a hold of the lock "kept", and the path of their lockerd.
+func withOldClusters(t *testing.T, test func(t *testing.T, f *farm.Farm, old string)) {
+	t.Parallel()
+	for release, format := range map[string]uint64{firstRelease: 0, previousRelease: schema.OldestFormat - 1} { // the first release reports none
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			old := filepath.Join(programsOf(t, release), "lockerd")
+			f := start(t, farm.Options{Binary: old, Servers: 3, Agents: 1})
+			ready(t, f)
+			awaitFormat(t, f, format)
+			must(t, connect(t, f.Nodes[0].Client()).lock("ann", "kept", grantTime))
+			test(t, f, old)
+		})
+	}
 }
 
 // restartAs stops a node, and starts another program with its options and data.
@@ -51,85 +59,80 @@ func keptHold(t *testing.T, n *farm.Node) (found api.Hold) {
 }
 
 func TestOldClusterIsUpgradedWithAMajorityOfItsServers(t *testing.T) {
-	t.Parallel()
-	f, old := oldCluster(t)
-	before, late, agent := keptHold(t, f.Nodes[0]), f.Nodes[2], f.Nodes[3]
-	for _, n := range f.Nodes[:3] {
-		n.Kill()
-	}
-	for _, n := range f.Nodes[:2] { // the third server stays dead, and the agent stays old
-		restartAs(t, n, lockerd)
-	}
-	testwait.Within(t, grantTime, "the new format", func() error {
-		s, err := f.Nodes[0].Status(t.Context())
-		if err != nil || s.Format < schema.OldestFormat {
-			return fmt.Errorf("format %d, %v", s.Format, err)
+	withOldClusters(t, func(t *testing.T, f *farm.Farm, old string) {
+		before, late, agent := keptHold(t, f.Nodes[0]), f.Nodes[2], f.Nodes[3]
+		for _, n := range f.Nodes[:3] {
+			n.Kill()
 		}
-		return nil
-	})
-	must(t, connectWhenOpen(t, f.Nodes[1].Client()).lock("bob", "new", grantTime))
-
-	restartAs(t, late, old)
-	for _, n := range []*farm.Node{agent, late} {
-		testwait.Within(t, grantTime, "the refusal of "+n.Name, func() error {
-			if log := n.Log(); !strings.Contains(log, "upgrade this node") {
-				return fmt.Errorf("its log has no advice:\n%s", log)
+		for _, n := range f.Nodes[:2] { // the third server stays dead, and the agent stays old
+			restartAs(t, n, lockerd)
+		}
+		testwait.Within(t, grantTime, "the new format", func() error {
+			s, err := f.Nodes[0].Status(t.Context())
+			if err != nil || s.Format < schema.OldestFormat {
+				return fmt.Errorf("format %d, %v", s.Format, err)
 			}
 			return nil
 		})
-		restartAs(t, n, lockerd)
-	}
-	ready(t, f)
-	awaitLatestFormat(t, f)
-	for _, n := range f.Nodes {
-		if got := keptHold(t, n); got.Owner != before.Owner || got.Fence != before.Fence {
-			t.Errorf("%s has the hold %+v, want %+v", n.Name, got, before)
+		must(t, connectWhenOpen(t, f.Nodes[1].Client()).lock("bob", "new", grantTime))
+
+		restartAs(t, late, old)
+		for _, n := range []*farm.Node{agent, late} {
+			awaitRefusal(t, n, "upgrade this node")
+			restartAs(t, n, lockerd)
 		}
-	}
+		ready(t, f)
+		awaitLatestFormat(t, f)
+		for _, n := range f.Nodes {
+			if got := keptHold(t, n); got.Owner != before.Owner || got.Fence != before.Fence {
+				t.Errorf("%s has the hold %+v, want %+v", n.Name, got, before)
+			}
+		}
+	})
 }
 
 func TestNewNodeStopsInAnOldClusterAndCanGoBack(t *testing.T) {
-	t.Parallel()
-	f, old := oldCluster(t)
-	before := keptHold(t, f.Nodes[0])
-	for _, n := range []*farm.Node{leader(t, f), f.Nodes[3]} {
-		restartAs(t, n, lockerd)
-		status := must1(n.AwaitExit(limited(t, time.Minute)))(t)
-		if log := n.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {
-			t.Fatalf("%s has ended with %d; want 78, and the steps in one line:\n%s", n.Name, status, log)
-		}
-		must(t, connectWhenOpen(t, leader(t, f).Client()).lock("bob", "without "+n.Name, grantTime))
+	withOldClusters(t, func(t *testing.T, f *farm.Farm, old string) {
+		before := keptHold(t, f.Nodes[0])
+		for _, n := range []*farm.Node{leader(t, f), f.Nodes[3]} {
+			restartAs(t, n, lockerd)
+			status := must1(n.AwaitExit(limited(t, time.Minute)))(t)
+			if log := n.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {
+				t.Fatalf("%s has ended with %d; want 78, and the steps in one line:\n%s", n.Name, status, log)
+			}
+			must(t, connectWhenOpen(t, leader(t, f).Client()).lock("bob", "without "+n.Name, grantTime))
 
-		restartAs(t, n, old)
-		ready(t, f)
-		if got := keptHold(t, n); got.Owner != before.Owner || got.Fence != before.Fence {
-			t.Errorf("with its old release, %s has the hold %+v, want %+v", n.Name, got, before)
+			restartAs(t, n, old)
+			ready(t, f)
+			if got := keptHold(t, n); got.Owner != before.Owner || got.Fence != before.Fence {
+				t.Errorf("with its old release, %s has the hold %+v, want %+v", n.Name, got, before)
+			}
 		}
-	}
+	})
 }
 
 // A change of the format would stop the old servers, and leave the cluster without a majority.
 func TestNewLeaderWithoutAnUpgradedMajorityKeepsTheOldFormat(t *testing.T) {
-	t.Parallel()
-	f, old := oldCluster(t)
-	ahead, behind := f.Nodes[0], f.Nodes[1]
-	before := keptHold(t, ahead)
-	behind.Kill()
-	testwait.Within(t, grantTime, "an entry that "+behind.Name+" lacks", func() error {
-		return connectWhenOpen(t, ahead.Client()).lock("bob", "later", grantTime)
-	})
-	f.Nodes[2].Kill()
-	restartAs(t, ahead, lockerd) // only this server can win the election
-	restartAs(t, behind, old)
-	status := must1(ahead.AwaitExit(limited(t, time.Minute)))(t)
-	if log := ahead.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {
-		t.Fatalf("%s has ended with %d; want 78, and the steps in one line:\n%s", ahead.Name, status, log)
-	}
+	withOldClusters(t, func(t *testing.T, f *farm.Farm, old string) {
+		ahead, behind := f.Nodes[0], f.Nodes[1]
+		before := keptHold(t, ahead)
+		behind.Kill()
+		testwait.Within(t, grantTime, "an entry that "+behind.Name+" lacks", func() error {
+			return connectWhenOpen(t, ahead.Client()).lock("bob", "later", grantTime)
+		})
+		f.Nodes[2].Kill()
+		restartAs(t, ahead, lockerd) // only this server can win the election
+		restartAs(t, behind, old)
+		status := must1(ahead.AwaitExit(limited(t, time.Minute)))(t)
+		if log := ahead.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {
+			t.Fatalf("%s has ended with %d; want 78, and the steps in one line:\n%s", ahead.Name, status, log)
+		}
 
-	restartAs(t, ahead, old)
-	if got := keptHold(t, behind); got.Owner != before.Owner || got.Fence != before.Fence {
-		t.Errorf("the old servers have the hold %+v, want %+v", got, before)
-	}
+		restartAs(t, ahead, old)
+		if got := keptHold(t, behind); got.Owner != before.Owner || got.Fence != before.Fence {
+			t.Errorf("the old servers have the hold %+v, want %+v", got, before)
+		}
+	})
 }
 
 func TestJobThatTheFirstReleaseHasSavedContinues(t *testing.T) {
