@@ -137,6 +137,6 @@ func (me *identity) hello(watched liveness.Place) peerwire.Hello {
 	return peerwire.Hello{
 		Protocol: peerwire.Version, Cluster: me.clusterID(), ID: me.id, Name: me.cfg.Name,
 		Host: me.host, Agent: me.cfg.Agent, Version: me.cfg.Version, Format: me.cfg.latestFormat(), Place: watched,
-		Ports: me.anchorPorts(), Computer: me.computer, Watches: true, Marks: me.cfg.Agent,
+		Ports: me.anchorPorts(), Computer: me.computer, Marks: me.cfg.Agent,
 	}
 }

@@ -14,7 +14,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
-	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
@@ -31,13 +30,9 @@ const (
 	inquiredPool = "caf\xe9slots-3"
 )
 
-// newInquiry makes a leader that lacks the given methods.
-func newInquiry(t *testing.T, s *sim, unknown ...byte) *inquiry {
+func newInquiry(t *testing.T, s *sim) *inquiry {
 	q := &inquiry{t: t, leader: s.leader()}
 	answers := q.leader.server.answers
-	for _, method := range unknown {
-		delete(answers, method)
-	}
 	for method, answer := range answers {
 		answers[method] = func(ctx context.Context, payload []byte) ([]byte, error) {
 			b, err := answer(ctx, payload)
@@ -137,14 +132,6 @@ func TestSimulatedAgentFetchesOnlyTheAnswers(t *testing.T) {
 		if got, want := q.request(q.agent, "/v1/locks"), q.request(q.leader, "/v1/locks"); got != want {
 			t.Errorf("the agent lists the whole table in %d bytes, and the server in %d", len(got), len(want))
 		}
-	})
-}
-
-func TestSimulatedAgentAnswersBesideALeaderOfFormat14(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newSim(t, 1)
-		defer s.close()
-		newInquiry(t, s, peerwire.AskQuestion, peerwire.AskPage).compare()
 	})
 }
 

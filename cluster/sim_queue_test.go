@@ -26,9 +26,6 @@ func TestSimulatedAgesIncludeIdleTimeAndOutages(t *testing.T) {
 		c := newChaos(t, 1, 3, 0)
 		defer c.close()
 		old := c.leader().Name()
-		for c.leader().server.format() < schema.FormatQueues {
-			time.Sleep(time.Second)
-		}
 		take := func(owner string) { // for no node, so that the waiter outlives all of them
 			_, err := c.leader().router.leading.Load().Do(t.Context(), schema.Acquire{Owner: owner, Locks: []string{"x"}, Block: true})
 			must(t, err)
@@ -68,9 +65,6 @@ func TestSimulatedCycleThatAPriorityClosesIsReported(t *testing.T) {
 			s.serveClients()
 			s.grow(3)
 			n, ctx := s.leader(), context.Background()
-			for n.server.format() < schema.FormatQueues {
-				time.Sleep(time.Second)
-			}
 			submit := func(c schema.Command) {
 				_, err := n.Submit(ctx, c)
 				must(t, err)

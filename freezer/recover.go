@@ -3,7 +3,6 @@ package freezer
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strconv"
@@ -130,12 +129,6 @@ func lockForRecovery(f *os.File) (locked bool, err error) {
 			return false, nil
 		}
 		if time.Now().After(until) {
-			// Older versions of the guard do not take the lock that hasLiveGuard checks. If such
-			// a guard is in another pid namespace, we cannot check its pid either. It may be
-			// alive, so leave its journal alone.
-			if rec, err := readRecord(io.NewSectionReader(f, 0, maxJournal)); err == nil && rec.foreign() {
-				return false, nil
-			}
 			return false, fmt.Errorf("another process is thawing what %s lists, and has not finished within %v: try again later", f.Name(), DefaultWithin)
 		}
 		// Another process is recovering this journal. Wait until it has finished.

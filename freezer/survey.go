@@ -65,8 +65,7 @@ func Survey(o Order) ([]Process, error) {
 }
 
 // ActionDryRun is a suffix for an action, as in "fsfreeze-dry-run". With the suffix, an
-// executor only reports what the action would freeze, and freezes nothing. Older executors,
-// which do not know the suffix, refuse such an action.
+// executor only reports what the action would freeze, and freezes nothing.
 const ActionDryRun = "-dry-run"
 
 // maxSurvey limits the list of names in the text of a survey, in bytes. The names that do not

@@ -26,10 +26,10 @@ func copyPrograms(t *testing.T, dir string, names ...string) {
 	}
 }
 
-// oldLockersh makes the folder "old", with a lockersh that answers like those before the helper. It notes each such question.
-const oldLockersh = `mkdir old; real=$(command -v lockersh)
-	printf '#!/bin/sh\n[ "$2" != --version ] || { echo >>asked; exec %s --version; }\nexec %s "$@"\n' "$real" "$real" >old/lockersh
-	chmod +x old/lockersh; `
+// brokenHelper makes the folder "broken", with a lockersh that ends at once if it is to be a helper. It notes each such start.
+const brokenHelper = `mkdir broken; real=$(command -v lockersh)
+	printf '#!/bin/sh\n[ "$2" != --version ] || { echo >>asked; exit 1; }\nexec %s "$@"\n' "$real" >broken/lockersh
+	chmod +x broken/lockersh; `
 
 func TestCallsOfNode(t *testing.T) {
 	testenv.Slow(t)
@@ -40,7 +40,7 @@ func TestCallsOfNode(t *testing.T) {
 	copyPrograms(t, d.dir, "turns.mjs", "helpers.mjs")
 	d.expect(0, `^\(node:\d+\) LockerdWarning: a reentrant call for account outlasts its outer work.*\n(\(Use .*\n)?$`, "node turns.mjs 2>warnings || { cat warnings; exit 1; }; grep -v 'deadlock' warnings")
 	d.expect(0, "^$", "lockersh --lock account -- node turns.mjs job")
-	d.expect(0, "^$", oldLockersh+`printf '[lockersh]\nlease = "1h"\n' >old/client.toml; node --no-warnings helpers.mjs`)
+	d.expect(0, "^$", brokenHelper+`printf '[lockersh]\nlease = "1h"\n' >broken/client.toml; node --no-warnings helpers.mjs`)
 }
 
 func TestCallsOfJava(t *testing.T) {
@@ -52,7 +52,7 @@ func TestCallsOfJava(t *testing.T) {
 	copyPrograms(t, d.dir, "Tries.java")
 	d.expect(0, "^$", "javac -d . *.java")
 	d.expect(0, "^$", "java -ea Tries --quiet; java -ea Tries --quiet --files .")
-	d.expect(0, "^1\n$", oldLockersh+`PATH=$PWD/old:$PATH java -ea Tries --quiet; wc -l <asked`)
+	d.expect(0, "^1\n$", brokenHelper+`PATH=$PWD/broken:$PATH java -ea Tries --quiet; wc -l <asked`)
 	d.expect(0, "^OK", "lockctl jobs --lock cache --check")
 }
 

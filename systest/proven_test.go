@@ -57,7 +57,7 @@ func TestRootOfADeskHasNoRightOverRootOfAWorker(t *testing.T) {
 }
 
 // Each holder waits for the file "go". Only its own release can then free its lock, because the host's node is down.
-// One client renews without its id, as those of format 14 do. It must learn of its loss before its lock moves.
+// One client renews without its id. It must learn of its loss before its lock moves.
 const startHolders = `exec 2>&1; set -x; cd /run
 cat >lockerd.py
 wait_for() { until [ -e "$1" ]; do sleep 0.1; done; }

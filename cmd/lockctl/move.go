@@ -141,7 +141,7 @@ func (d *departures) name(h api.Hold, fate string) {
 	fmt.Fprintf(d.errs, "%s: %s, held by %s (fence %d)%s\n", fate, names(h.Locks), plain(h.Owner), h.Fence, warningOf(h))
 }
 
-func isUnsaved(h api.Hold) bool { return warning.KindOf(h.WarningKind, h.Warning) == warning.Unsaved }
+func isUnsaved(h api.Hold) bool { return h.WarningKind == warning.Unsaved }
 
 // unsavedWork says how long a job has worked since its last good checkpoint.
 func unsavedWork(h api.Hold) string {

@@ -534,7 +534,6 @@ func (*adminFake) Jobs(context.Context, history.JobQuery) (api.Jobs, error) { re
 func (*adminFake) Commands(context.Context, []schema.Process) []string { return nil }
 func (*adminFake) Note(schema.Note)                                    {}
 func (*adminFake) IsLimitedAgent() bool                                { return false }
-func (*adminFake) LeaderDraws() bool                                   { return false }
 
 func (*adminFake) DrawOnLeader(context.Context, console.Visit) (console.Drawing, error) {
 	return console.Drawing{}, nodetest.ErrFake

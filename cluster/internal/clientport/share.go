@@ -40,7 +40,7 @@ func (s *Server) Fills() []share.Fill {
 	return []share.Fill{s.shares.clients.Fill(), s.shares.sockets.Fill()}
 }
 
-// shareUser returns the name under which a request counts. Released clients name no user in a WATCH.
+// shareUser returns the name under which a request counts. A WATCH may name no user.
 func (s *session) shareUser(q *transport.Request) string {
 	c := s.caller(q)
 	return cmp.Or(c.UserFor(q.User), c.User, c.IP.String())

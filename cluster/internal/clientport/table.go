@@ -94,7 +94,6 @@ func (s *session) why(q *transport.Request) bool {
 }
 
 // holders answers WHY with "holders 1". Each hold gets a line, because a pool's holds would not fit into one.
-// If an agent has asked a server of an earlier release, the count in the last line shows that holds are missing.
 func (s *session) holders(lock string) bool {
 	why, err := s.node.Holders(s.ctx, lock)
 	if err != nil {

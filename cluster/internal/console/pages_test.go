@@ -213,11 +213,9 @@ func TestPageIsUsefulWithoutLeader(t *testing.T) {
 }
 
 func TestAgentShowsLocksWithoutCharts(t *testing.T) {
-	n := consoletest.New(t)
-	n.With(func(f *consoletest.Facts) { f.Status.Role = "agent" })
-	n.Take("alice", "h", 1, "a")
-	s := site{n, t, n.Server()}
-	s.web.Start()
+	leader := consoletest.New(t)
+	leader.Take("alice", "h", 1, "a")
+	n, s := serveAgent(t, leader)
 	s.check("/", "", "is an agent", "alice", "!Last hour", "!data-live")
 	s.check("/console/lock?name=a", "", "alice", "History")
 	if code, _ := s.get("/console/changes", ""); code != 501 || n.Events.Watched() {

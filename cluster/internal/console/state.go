@@ -18,10 +18,6 @@ const (
 	// but within these limits. Otherwise many open pages could keep the node busy copying the
 	// table.
 	minRest, maxRest = 50 * time.Millisecond, time.Second
-
-	// agentRetry is how long an agent waits before it asks again for a table that was too large or
-	// too slow. With a leader of format 14, an agent has to fetch the whole table to find out its size.
-	agentRetry = time.Minute
 )
 
 // state is what the node knew at one moment. Pages share it, and never change it.
@@ -44,11 +40,9 @@ type states struct {
 	node Node
 	turn chan struct{} // a mutex whose wait can be cancelled; guards the fields below
 
-	last       *state
-	began      time.Time // start of the last successful read
-	next       time.Time // the earliest start of the next read
-	agentNote  string    // why an agent has no table
-	agentUntil time.Time
+	last  *state
+	began time.Time // start of the last successful read
+	next  time.Time // the earliest start of the next read
 }
 
 // get returns a state that was read after the call began. An older state could lack the change
@@ -87,7 +81,7 @@ func (s *states) read(ctx context.Context) (*state, error) {
 		st.note("The list of nodes is incomplete: %v.", err)
 	}
 	if status.Counts == nil {
-		s.readAgentTable(ctx, st)
+		s.delegateTable(st)
 	} else {
 		s.readServerTable(ctx, st)
 	}
@@ -109,7 +103,7 @@ func (s *states) read(ctx context.Context) (*state, error) {
 // when a log entry is applied.
 func (s *states) readServerTable(ctx context.Context, st *state) {
 	if n := st.status.Counts.Holds + st.status.Counts.Waits; n > maxTable {
-		st.note("%s", tooLarge(n))
+		st.note("The table has %d holds and waiters, and the console reads at most %d. Use lockctl locks.", n, maxTable)
 		return
 	}
 	if st.status.LeaderID != "" {
@@ -127,35 +121,14 @@ func (s *states) readServerTable(ctx context.Context, st *state) {
 	st.note("No leader answers. The locks are from this server's own copy, which may be old. Durations are measured up to the last change of that copy.")
 }
 
-func (s *states) readAgentTable(ctx context.Context, st *state) {
+// delegateTable leaves the table to the leader, because an agent has none.
+func (s *states) delegateTable(st *state) {
 	st.note("This node is an agent. The console of a server also has charts and live updates.")
-	switch {
-	case st.status.LeaderID == "":
+	if st.status.LeaderID == "" {
 		st.note("An agent needs a leader to list locks. A server shows its own copy of them.")
 		return
-	case s.node.LeaderDraws():
-		st.delegator = s.node
-		return
-	case time.Now().Before(s.agentUntil):
-		st.note("%s", s.agentNote)
-		return
 	}
-	t, err := ask(ctx, s.node.Table, false)
-	switch n := len(t.Holds) + len(t.Waits); {
-	case err != nil:
-		s.agentNote = fmt.Sprintf("Cannot get the lock table from a server: %v. The agent retries within a minute.", err)
-	case n > maxTable:
-		s.agentNote = tooLarge(n)
-	default:
-		st.table, st.hasTable = t, true
-		return
-	}
-	s.agentUntil = time.Now().Add(agentRetry)
-	st.note("%s", s.agentNote)
-}
-
-func tooLarge(n int) string {
-	return fmt.Sprintf("The table has %d holds and waiters, and the console reads at most %d. Use lockctl locks.", n, maxTable)
+	st.delegator = s.node
 }
 
 func (st *state) note(format string, args ...any) {

@@ -23,8 +23,6 @@ const (
 // Delegator is the part of [Node] that only an agent's console calls. An agent lets the leader render the body of each
 // page that shows the table, so that it need not fetch the table. It renders the frame itself, with its own status.
 type Delegator interface {
-	// LeaderDraws reports whether there is a leader whose release knows DrawOnLeader.
-	LeaderDraws() bool
 	// DrawOnLeader calls the leader's [Console.Draw].
 	DrawOnLeader(ctx context.Context, v Visit) (Drawing, error)
 }

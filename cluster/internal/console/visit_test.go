@@ -23,8 +23,6 @@ type delegator struct {
 	cutOff atomic.Bool
 }
 
-func (*delegator) LeaderDraws() bool { return true }
-
 func (d *delegator) DrawOnLeader(ctx context.Context, v console.Visit) (console.Drawing, error) {
 	if d.cutOff.Load() {
 		return console.Drawing{}, errors.New("no route")
@@ -32,15 +30,21 @@ func (d *delegator) DrawOnLeader(ctx context.Context, v console.Visit) (console.
 	return d.leader.Draw(ctx, v)
 }
 
+// serveAgent starts the console of an agent that follows leader, and has these lock rules.
+func serveAgent(t *testing.T, leader *consoletest.Node, rules ...access.Rule) (*delegator, site) {
+	agent := &delegator{Node: consoletest.New(t, rules...), leader: console.New(leader, nil, nil)}
+	agent.With(func(f *consoletest.Facts) { f.Status.Role = "agent" })
+	web := httptest.NewServer(adminhttp.New(agent, agent.Access, hclog.NewNullLogger()).Handler)
+	t.Cleanup(web.Close)
+	return agent, site{agent.Node, t, web}
+}
+
 func TestLeaderRendersWithTheRightsOfTheAgentsViewer(t *testing.T) {
 	t.Parallel()
 	leader := consoletest.New(t)
 	leader.Take("alice", "h", 1, "open")
 	leader.Take("mallory", "h", 2, "secret/<b>")
-	agent := &delegator{Node: consoletest.New(t, access.Rule{Prefix: "secret/", List: []string{}}), leader: console.New(leader, nil, nil)}
-	agent.With(func(f *consoletest.Facts) { f.Status.Role = "agent" })
-	s := site{agent.Node, t, httptest.NewServer(adminhttp.New(agent, agent.Access, hclog.NewNullLogger()).Handler)}
-	defer s.web.Close()
+	agent, s := serveAgent(t, leader, access.Rule{Prefix: "secret/", List: []string{}})
 	for _, path := range []string{"/", "/console/search", "/console/host?name=h"} {
 		s.check(path, "", "is an agent", "alice", "!mallory", "!secret", "!/v1/break")
 		s.check(path, s.Token(keys.Admin), "mallory", "/v1/break", "!secret/<b>")

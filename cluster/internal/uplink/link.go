@@ -62,7 +62,6 @@ type Link struct {
 
 	leaderless bool // the server's latest message says that it knows no leader
 	ancient    bool // the last welcome lacks Marks, which every release from schema.OldestFormat on sets
-	questions  bool // as in the last welcome
 
 	watches *pidwatch.Channel // of the latest connection; only Run's goroutine replaces it
 
@@ -241,13 +240,6 @@ func (l *Link) IsAncient() bool {
 	return l.ancient
 }
 
-// AnswersQuestions reports whether the server knows peerwire.AskQuestion.
-func (l *Link) AnswersQuestions() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.questions
-}
-
 // NameIfDead returns the server's name if its process is known to have ended and no new process
 // has answered at its address. Otherwise it returns "".
 func (l *Link) NameIfDead() string {
@@ -297,7 +289,6 @@ func (l *Link) connect(ctx context.Context) error {
 	l.boot, l.clusterID, l.place = welcome.Boot, welcome.Cluster, welcome.Place
 	l.name, l.ended = welcome.Name, false
 	l.leaderless, l.ancient = welcome.Leader.ID == "", !welcome.Marks
-	l.questions = welcome.Questions
 	l.rests, l.pinged = false, 0
 	l.conn, l.out = conn, out
 	l.watches = watches

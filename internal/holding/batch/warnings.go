@@ -38,13 +38,10 @@ type Facts struct {
 	NotEnded    int    `json:"not_ended,omitempty"`    // how often SaveAndEnd has failed, so that the command has run on
 }
 
-// Encode returns the datagram: the warning, a newline, and any facts in JSON.
+// Encode returns the datagram: the warning, a newline, and the facts in JSON.
 func (r Report) Encode() []byte {
 	text := strings.ReplaceAll(r.Warning, "\n", "; ")
 	line := []byte(strings.ToValidUTF8(text[:min(len(text), maxWarning-1)], "?") + "\n")
-	if r.Facts == (Facts{}) {
-		return line
-	}
 	facts, _ := json.Marshal(r.Facts) // numbers and flags always have an encoding
 	return append(line, facts...)
 }

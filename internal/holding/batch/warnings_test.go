@@ -5,14 +5,6 @@ import (
 	"testing"
 )
 
-// A released lockersh takes the whole datagram for the warning, and a released runner sends nothing else.
-func TestReportWithoutFactsIsOneLine(t *testing.T) {
-	r := Report{Warning: "disk full"}
-	if got := string(r.Encode()); got != "disk full\n" || DecodeReport([]byte(got)) != r {
-		t.Errorf("got %q", got)
-	}
-}
-
 func FuzzReport(f *testing.F) {
 	f.Add("full\n{\"no_run\":true}", int64(1))
 	f.Add(strings.Repeat("é\xff", maxWarning), int64(-1<<63))

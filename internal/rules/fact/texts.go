@@ -7,8 +7,7 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
-// Up to format 12, these words stand for facts, so they must never change. A program must send them as long as it
-// supports such a cluster.
+// Up to format 12, these words stand for facts, so they must never change: stored holds still have them.
 const (
 	ChildText        = "a child or daemon of its program"            // is Texts.KeptBy
 	KeptByWritesText = "writes that a file server has not confirmed" // begins Texts.KeptBy

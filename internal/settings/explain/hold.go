@@ -77,7 +77,7 @@ func States(h api.Hold) (list []State) {
 		add("", "its last good checkpoint is from %s", Time(h.Checkpoint))
 	}
 	switch {
-	case warning.KindOf(h.WarningKind, h.Warning) == warning.Caveat:
+	case h.WarningKind == warning.Caveat:
 		add("", "%s", Warning(h.Warning))
 	case h.Warning != "":
 		add("warning", "%s", Warning(h.Warning))

@@ -83,13 +83,13 @@ func checkLinks(t *testing.T, top string) {
 	}
 }
 
-// Installed copies of released programs go on printing these addresses. If such a page moves, leave
+// Installed programs of the last release go on printing these addresses. If such a page moves, leave
 // a link to the new page in its place.
 func TestPagesThatReleasesNameExist(t *testing.T) {
 	for printer, pages := range map[string][]string{
-		"the help and the man page of lockctl checkpoint": {"docs/checkpoint.md", "docs/reference/checkpoint.md"},
+		"the help and the man page of lockctl checkpoint": {"docs/reference/checkpoint.md"},
 
-		"Python's help(lockerd)": {"docs/other-languages.md", "docs/clients.md", "docs/guides/clients.md"},
+		"Python's help(lockerd)": {"docs/guides/clients.md"},
 	} {
 		for _, page := range pages {
 			_, err := os.Stat(page)

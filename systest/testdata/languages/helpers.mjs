@@ -1,4 +1,4 @@
-// Checks which lockersh serves a call. The folder "old" has a lockersh that cannot be a helper.
+// Checks which lockersh serves a call. The folder "broken" has a lockersh that cannot be a helper.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -42,7 +42,7 @@ for (const leave of [() => {}, () => process.chdir(home)]) {
 // A later call sees the program's new variables and directory.
 process.env.USER = "bob";
 await withLock("user", () => assert.match(String(spawnSync("lockersh", ["--locklist"]).stdout), /user .*_bob\n/));
-process.chdir("old");
+process.chdir("broken");
 process.env.LOCKERD_CLIENT_CONFIG = "client.toml";
 await withLock("user", () => assert.match(String(spawnSync("lockersh", ["--locklist", "--json"]).stdout), /"lease_ms": 3600000/));
 
@@ -50,5 +50,5 @@ process.env.PATH = `${process.cwd()}:${process.env.PATH}`;
 await withLock("a", () => withLock("b", () => assert.equal(count("--name"), 2)));
 const warned = new Promise((resolve) => process.on("warning", resolve));
 for (let i = 0; i < 10; i++) await withLock("a", () => {});
-assert.match((await warned).message, /a lockersh each.*too old/);
+assert.match((await warned).message, /a lockersh each.*ended at its start/);
 assert.equal(readFileSync("asked", "utf8"), "\n");

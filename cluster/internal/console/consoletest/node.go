@@ -261,7 +261,6 @@ func (n *Node) ConfirmedReport(ctx context.Context) (api.Status, error) { return
 
 func (n *Node) Note(schema.Note)     {}
 func (n *Node) IsLimitedAgent() bool { return false }
-func (n *Node) LeaderDraws() bool    { return false }
 func (n *Node) Listings() *pace.Gate { return nil }
 
 func (n *Node) EventStreams() *ledger.Ledger {

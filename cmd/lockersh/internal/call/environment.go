@@ -111,8 +111,8 @@ func WriteFence(fd int, fence uint64) error {
 }
 
 // GrantVariables is LockVariables for a request of this lockersh. A lock without slots leaves
-// LOCKER_SLOTS alone, so that a job keeps its GPUs inside a second lock. But if an older cluster has
-// granted slots without numbers, the numbers of an outer hold must not pass for them.
+// LOCKER_SLOTS alone, so that a job keeps its GPUs inside a second lock. But slots that were granted
+// before format 6 have no numbers, and those of an outer hold must not pass for them.
 func (s *Call) GrantVariables(g client.Grant) []string {
 	g.Fence = s.JobFence(g.Fence)
 	if s.Request.Slots > 0 && len(g.Slots) == 0 {

@@ -110,7 +110,7 @@ func ShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, 
 			return nil, err
 		case len(numbers) >= int(take):
 			g.Slots = append(g.Slots, numbers[:take]...)
-		case want.Take > 0: // without --take, a slot of an older cluster needs no number
+		case want.Take > 0: // without --take, a slot that was granted before format 6 needs no number
 			return nil, nil
 		}
 	}

@@ -39,7 +39,7 @@ const (
 	verbAdopt = "adopt"
 	verbClose = closeLine
 
-	behindPrefix = "behind=" // an older helper takes this for a late line, and skips it
+	behindPrefix = "behind="
 )
 
 const (
