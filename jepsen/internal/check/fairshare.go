@@ -8,6 +8,13 @@ import (
 	"github.com/lockerd/lockerd/jepsen/internal/history"
 )
 
+// This file adapts the starvation check of starved.go to pools with fair-share scheduling (lockctl slots --fair).
+//
+// A plain pool grants in FIFO order, so each later request that is granted first counts towards a waiter's
+// starvation. A fair pool defers a request while its user has an equal share of the slots, and rightly
+// lets other users pass. The functions here find out how long the pool may defer a waiter, and count only
+// the grants that overtake it afterwards. docs/reference/guarantees.md has the rules, under "Order in a pool with fair shares".
+
 // userOf returns USER for an owner of the form HOST_PID_USER. Any other owner is a user of its own.
 func userOf(owner string) string { return owner[strings.LastIndexByte(owner, '_')+1:] }
 
@@ -32,19 +39,19 @@ func longestRound(pairs []history.Pair, lock string, before time.Duration) int {
 	return roundLength * max(count, len(users))
 }
 
-// overtakers is like passed, but leaves out the grants that a fair pool allows.
+// overtakers counts the later requests that got the lock before w, without those that a fair pool may prefer.
 func (w waiter) overtakers(pairs, grants []history.Pair, lock string, lawful []fenceRange) int {
 	round := longestRound(pairs, lock, w.until)
 	if round == 0 {
 		return w.passed(grants, w.since, lawful)
 	}
-	over, served := w.turn(pairs, lock)
+	over, served := w.deferredUntil(pairs, lock)
 	return max(w.passed(grants, over, lawful), w.passed(grants, served, lawful)-round)
 }
 
-// turn looks at the earlier requests of w's user, and those with a higher priority. A fair pool admits w when these are over,
+// deferredUntil looks at the earlier requests of w's user, and those with a higher priority. A fair pool admits w when these are over,
 // or a round after they are served. A request is served when it has held the lock for as long as it had waited.
-func (w waiter) turn(pairs []history.Pair, lock string) (over, served time.Duration) {
+func (w waiter) deferredUntil(pairs []history.Pair, lock string) (over, served time.Duration) {
 	over, served = w.since, w.since
 	ahead := map[uint64]bool{} // fences
 	for _, p := range pairs {

@@ -7,7 +7,9 @@ import (
 	"github.com/lockerd/lockerd/jepsen/internal/history"
 )
 
-func TestAFairPoolDefersOnlyAUserWhoHasSlots(t *testing.T) {
+// Ann waits for a slot while Bob's later requests are granted. The starvation check accepts that only in a pool
+// with fair shares, only while another job of Ann's has a slot, and only for a limited number of grants.
+func TestFairSharesExcuseOnlyABoundedWait(t *testing.T) {
 	for name, c := range map[string]struct {
 		fair     bool
 		holder   string
