@@ -19,6 +19,9 @@ import (
 // nobody is the user and the group of ordinary jobs.
 const nobody = 65534
 
+// daemon is the user and the group of jobs with Spec.Provable.
+const daemon = 1
+
 // A Spec describes a job.
 type Spec struct {
 	Name    string // one word, unique among the jobs of the lock
@@ -27,6 +30,10 @@ type Spec struct {
 	Shape   Shape
 	Options []string // of lockersh
 	Env     []string // a job inherits no variables
+
+	// Provable runs the job as daemon instead of nobody. A node takes nobody for a web server, and never
+	// counts that user as proven, so the rules that protect a proven hold would not apply.
+	Provable bool
 
 	// Holder is a script that replaces the call of lockersh. It takes the lock $LOCK, and runs "$@" with
 	// LOCKER_FENCE set. Its process is then the target Lockersh.
@@ -84,7 +91,11 @@ func (j *Job) Shell(script string, args ...string) *exec.Cmd {
 	cmd.Env = append([]string{"PATH=" + binDir + ":" + systemPath, "LOCKERD_CLIENT_CONFIG=off", "LOCK=" + j.Lock}, j.Env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if !j.Shape.Root {
-		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
+		id := uint32(nobody)
+		if j.Provable {
+			id = daemon
+		}
+		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: id, Gid: id}
 	}
 	return cmd
 }

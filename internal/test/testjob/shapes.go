@@ -19,7 +19,7 @@ type Shape struct {
 	Name    string
 	Command []string
 	Workers int
-	Root    bool // root runs lockersh; otherwise the user nobody does
+	Root    bool // root runs lockersh; otherwise an ordinary user does
 	Closes  bool // the workers inherit no descriptors but the standard ones
 }
 

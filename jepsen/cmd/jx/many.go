@@ -26,7 +26,7 @@ type job struct {
 	workload string
 	nemesis  []string
 	least    time.Duration // the run takes this long even with a shorter --time
-	keys     bool          // the run uses keys even without --keys
+	open     bool          // the run has open access even with --keys
 	seed     uint64        // 0 means --seed plus the job's index
 }
 
@@ -34,9 +34,10 @@ type job struct {
 // and the workloads that find the most bugs.
 var selection = []job{
 	{workload: "failover", nemesis: []string{"hostcut", "hostpower"}, least: 18 * time.Second},
-	{workload: "mutex", nemesis: []string{"isolate", "partition", "oneway", "flap"}, keys: true},
-	{workload: "mutex", nemesis: []string{"power", "powerall", "stall", "ioerror"}},
-	{workload: "freeze", nemesis: []string{"kill", "transfer"}, keys: true},
+	{workload: "mutex", nemesis: []string{"isolate", "partition", "oneway", "flap"}},
+	// Nodes without keys must work too, and access has no effect on what a disk keeps.
+	{workload: "mutex", nemesis: []string{"power", "powerall", "stall", "ioerror"}, open: true},
+	{workload: "freeze", nemesis: []string{"kill", "transfer"}},
 	{workload: "fenced", nemesis: []string{"pause"}},
 	{workload: "autounlock", nemesis: []string{"pauselead", "clientcut"}},
 	{workload: "faraway", nemesis: []string{"mute"}},
@@ -257,7 +258,7 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 		clock := j.needsClock()
 		next.Workload, next.Nemesis, next.Seed = j.workload, j.nemesis, cmp.Or(j.seed, o.Seed+uint64(i))
 		next.Binary, next.Clocks, next.Race = programs[clock], clock, o.Race && !clock
-		next.Keys, next.Time = o.Keys || j.keys, max(o.Time, j.least)
+		next.Keys, next.Time = j.hasKeys(o.Config), max(o.Time, j.least)
 		// The deadline of ctx must not interrupt a run that has started.
 		if err := next.prepare(context.WithoutCancel(ctx)); err != nil {
 			m.ended(exitHarness, err)
@@ -283,6 +284,8 @@ func (o *options) many(ctx context.Context, out io.Writer, jobs []job, stop bool
 	return m.worst, nil
 }
 
+func (j job) hasKeys(c run.Config) bool { return c.Keys && !j.open }
+
 func (j job) needsClock() bool { return slices.ContainsFunc(j.nemesis, nemesis.NeedsClock) }
 
 // programs builds the servers for all runs in advance, so that no build disturbs a run. It returns
@@ -294,7 +297,7 @@ func (o *options) programs(ctx context.Context, jobs []job) (map[bool]string, er
 		if err := o.findLockersh(ctx, j.workload); err != nil {
 			return nil, err
 		}
-		if o.Keys || j.keys {
+		if j.hasKeys(o.Config) {
 			if err := o.buildLockctl(ctx); err != nil {
 				return nil, err
 			}

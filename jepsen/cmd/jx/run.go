@@ -33,7 +33,7 @@ type options struct {
 
 // defaults returns the defaults of most commands.
 func defaults() options {
-	return options{Config: run.Config{Nodes: 3, Clients: 10, Locks: 5, Rate: 200, Time: 20 * time.Second}, root: "store"}
+	return options{Config: run.Config{Nodes: 3, Clients: 10, Locks: 5, Rate: 200, Time: 20 * time.Second, Keys: true}, root: "store"}
 }
 
 // flags defines the options. Their defaults are the current values.
@@ -42,7 +42,7 @@ func (o *options) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.Binary, "lockerd", o.Binary, "test this `program`; default: built from this source tree")
 	fs.StringVar(&o.Lockersh, "lockersh", o.Lockersh, "run real jobs with this `program`; default: built from this source tree")
 	fs.BoolVar(&o.Snapshots, "snapshots", o.Snapshots, "build servers that take a snapshot after every 16 KiB of log")
-	fs.BoolVar(&o.Keys, "keys", o.Keys, "give the nodes a cluster key, and let the Go clients use TLS")
+	fs.BoolVar(&o.Keys, "keys", o.Keys, "use the keys and permissions that lockctl init writes; --keys=false gives open access")
 	o.commonFlags(fs)
 }
 
@@ -171,7 +171,7 @@ func (o *options) build(ctx context.Context) (string, error) {
 	return build(ctx, filepath.Join(o.root, "bin"), "lockerd"+suffix, "lockerd", patches, o.Race)
 }
 
-// buildLockctl builds lockctl, which makes the keys. It does nothing if the file o.Lockctl exists.
+// buildLockctl builds lockctl, which writes the keys and the configuration. It does nothing if the file o.Lockctl exists.
 func (o *options) buildLockctl(ctx context.Context) error {
 	_, err := os.Stat(o.Lockctl)
 	if err != nil {
@@ -276,11 +276,7 @@ func cmdInside(ctx context.Context, args []string, out io.Writer) (int, error) {
 	if err != nil {
 		return exitHarness, err
 	}
-	with := ""
-	if c.Keys {
-		with = " with keys"
-	}
-	fmt.Fprintf(out, "%s%s under %s, seed %d, %v ... ", c.Workload, with, faultsLabel(c.Nemesis), c.Seed, c.Time)
+	fmt.Fprintf(out, "%s under %s, with %s, seed %d, %v ... ", c.Workload, faultsLabel(c.Nemesis), c.Access(), c.Seed, c.Time)
 	in, err := run.Run(ctx, c)
 	if err != nil {
 		fmt.Fprintln(out, "aborted")

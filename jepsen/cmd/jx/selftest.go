@@ -26,6 +26,7 @@ func cmdSelftest(ctx context.Context, args []string, out io.Writer) (int, error)
 	fs := newFlags("selftest", "[OPTION]... [MUTANT]...", out)
 	o := defaults()
 	o.Time = 15 * time.Second
+	o.Keys = false    // the self-test is about the checks, and no mutant concerns access
 	o.commonFlags(fs) // the options for the cluster are left out, because each mutant sets them
 	fs.Lookup("seed").Usage = "the first run of each mutant uses this seed plus 1"
 	if err := parse(fs, args, 0, len(overlay.Mutants)); err != nil {

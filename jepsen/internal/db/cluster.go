@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/test/testhost"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/jepsen/disk"
@@ -55,9 +56,11 @@ type Options struct {
 	// Volumes gives each node executors, and a second file system that they can freeze.
 	Volumes bool
 
-	// Lockctl is the path of the lockctl program, which makes a key for the nodes. If it is
-	// empty, the nodes run with --insecure.
+	// Lockctl is the path of the lockctl program, whose command init writes the keys and the
+	// configuration. If it is empty, the cluster has open access: no keys, and everybody may break locks.
 	Lockctl string
+	// IPCLocker gives lockctl init the option --ipc-locker, which admits clients without a key.
+	IPCLocker bool
 
 	// DialAdmin connects to an admin socket. If it is nil, this process connects directly.
 	DialAdmin func(socket string) (net.Conn, error)
@@ -72,8 +75,10 @@ type Cluster struct {
 
 	ClientKey string // path of the key file for clients; empty if the nodes have no key
 
-	net  *netns.Network
-	data string
+	net     *netns.Network
+	data    string
+	folders initFolders
+	admin   *keys.Credentials // of the observer; nil if the nodes have no key
 
 	powerSwitch string // path of the mock, or empty
 }
@@ -112,6 +117,7 @@ type Node struct {
 	machine *testhost.Host // nil if the node shares our pid namespace
 
 	web, socket endpoint // its HTTP port, and its admin socket
+	probes      endpoint // its HTTP port without a key, for health probes and metrics
 
 	Volume *disk.Disk // file system that may be frozen; nil = none
 	admin  string
@@ -198,23 +204,21 @@ func New(o Options) (*Cluster, error) {
 		return nil, err
 	}
 	c := &Cluster{net: w, data: o.data()}
-	access := []string{"--insecure"}
-	if o.Lockctl != "" {
-		var key string
-		if key, c.ClientKey, err = o.makeKeys(); err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-		access = []string{"--key-file", key}
+	var servers, join []string
+	for _, h := range w.Hosts() {
+		servers, join = append(servers, h.IP), append(join, net.JoinHostPort(h.IP, gossipPort))
 	}
-	// The clients and the observers are on other hosts, have no key, and break each other's locks.
-	access = append(access, "--plaintext", "any", "--break", "any", "--http-private=false", "--limit-agents=false")
-	switchArgs, err := c.addSwitch(o)
+	c.folders, err = o.runInit(servers)
+	if err == nil {
+		c.admin, err = c.folders.administrator()
+	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	var join []string
-	for _, h := range w.Hosts() {
-		join = append(join, net.JoinHostPort(h.IP, gossipPort))
+	c.ClientKey = c.folders.key(keys.Client)
+	switchArgs, err := c.addSwitch(o)
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
 	}
 	for i, h := range w.Hosts() {
 		name := fmt.Sprintf("n%d", i+1)
@@ -227,8 +231,9 @@ func New(o Options) (*Cluster, error) {
 			"--name", name, "--data-dir", filepath.Join(d.Dir, "data"), "--host", h.IP, "--port", clientPort,
 			"--peer", net.JoinHostPort(h.IP, peerPort), "--gossip", net.JoinHostPort(h.IP, gossipPort),
 			"--http", net.JoinHostPort(h.IP, httpPort), "--advertise", h.IP, "--admin", admin,
+			"--socket", filepath.Join(o.Disks, name+".sock"), // the servers share /run with this machine
 		}
-		args = slices.Concat(args, access, switchArgs)
+		args = slices.Concat(args, c.folders.nodeArgs(keys.Server), switchArgs)
 		if o.Nodes > 1 {
 			args = append(args, "--bootstrap-expect", fmt.Sprint(o.Nodes), "--join", strings.Join(join, ","))
 		}
@@ -239,7 +244,7 @@ func New(o Options) (*Cluster, error) {
 		n := &Node{
 			clock: clock, admin: admin,
 			Proc: &proc.Proc{Name: name, Path: o.Binary, Args: args, Env: []string{"JX_CLOCK=" + clock}, Log: filepath.Join(o.Logs, "lockerd-"+name+".log")},
-			Host: h, Disk: d, web: endpoint{url: "http://" + net.JoinHostPort(h.IP, httpPort)}, socket: adminSocket(admin, o.DialAdmin),
+			Host: h, Disk: d, web: httpEndpoint(h.IP, c.admin), probes: httpEndpoint(h.IP, nil), socket: adminSocket(admin, o.DialAdmin),
 		}
 		c.Nodes = append(c.Nodes, n)
 		if o.Volumes {
@@ -252,7 +257,7 @@ func New(o Options) (*Cluster, error) {
 		}
 	}
 	if o.JobHosts {
-		if err := c.addJobHosts(o, append(access, "--join", strings.Join(join, ","))); err != nil {
+		if err := c.addJobHosts(o, slices.Concat(c.folders.nodeArgs(keys.Agent), []string{"--join", strings.Join(join, ",")})); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 	}

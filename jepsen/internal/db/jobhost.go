@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/test/testhost"
 	"github.com/lockerd/lockerd/jepsen/internal/netns"
 	"github.com/lockerd/lockerd/jepsen/internal/proc"
@@ -18,6 +20,8 @@ type JobHost struct {
 	Net          *netns.Host
 	Agent        *Node // nil if the host has no node. An agent has no Disk
 	NamesServers bool  // its jobs get the servers in IPCLOCKER_HOST
+
+	ClientConfig string // path of the client.toml that lockctl init has written for it; empty if the nodes have no key
 
 	boot atomic.Pointer[testhost.Host] // nil while the power is off
 	cut  atomic.Bool
@@ -42,8 +46,15 @@ func (h *JobHost) PowerOn() error {
 		return err
 	}
 	h.Agent.machine = h.boot.Load()
+	err = h.Agent.within(func() error { return errors.Join(os.Mkdir(runtimeDir, 0o755), os.Chmod(runtimeDir, 0o755)) })
+	if err != nil {
+		return err
+	}
 	return h.Agent.Start()
 }
+
+// runtimeDir is the directory that systemd creates for an agent's sockets. Each boot has a /run of its own.
+const runtimeDir = "/run/lockerd"
 
 // PowerOff ends all processes of the host.
 func (h *JobHost) PowerOff() {
@@ -98,9 +109,11 @@ func (c *Cluster) addJobHosts(o Options, args []string) error {
 		}
 		name := fmt.Sprint("h", i+1)
 		h := &JobHost{Name: name + ".test", Net: link, NamesServers: setup.namesServers}
+		role := keys.Client
 		if setup.agent {
-			h.Agent = h.newAgent(o, name, args)
+			role, h.Agent = keys.Agent, h.newAgent(o, name, args, c.admin)
 		}
+		h.ClientConfig = c.folders.file(role, "client.toml")
 		c.JobHosts = append(c.JobHosts, h)
 		if err := h.PowerOn(); err != nil {
 			return err
@@ -109,15 +122,14 @@ func (c *Cluster) addJobHosts(o Options, args []string) error {
 	return nil
 }
 
-func (h *JobHost) newAgent(o Options, name string, args []string) *Node {
-	web := net.JoinHostPort(h.Net.IP, httpPort)
+func (h *JobHost) newAgent(o Options, name string, args []string, admin *keys.Credentials) *Node {
 	args = append([]string{
-		"--agent", "--name", name, "--data-dir", filepath.Join(o.Disks, name), "--http", web,
+		"--agent", "--name", name, "--data-dir", filepath.Join(o.Disks, name), "--http", net.JoinHostPort(h.Net.IP, httpPort),
 		"--gossip", net.JoinHostPort(h.Net.IP, gossipPort), "--advertise", h.Net.IP,
 	}, args...)
 	return &Node{
 		Proc: &proc.Proc{Name: name, Path: o.Binary, Args: args, Log: filepath.Join(o.Logs, "lockerd-"+name+".log")},
-		Host: h.Net, web: endpoint{url: "http://" + web},
+		Host: h.Net, web: httpEndpoint(h.Net.IP, admin), probes: httpEndpoint(h.Net.IP, nil),
 	}
 }
 

@@ -3,7 +3,6 @@ package db
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
 	"github.com/lockerd/lockerd/jepsen/internal/netns"
@@ -71,21 +71,37 @@ const (
 	maxAnswer      = 16 << 20 // bytes
 )
 
-// observer is the client for the HTTP ports of the nodes. It has its own source address, and
-// faults that filter or delay packets leave that address alone. But a fault that takes a node's
-// link down also cuts the observer off.
-var observer = &http.Client{Transport: &http.Transport{
-	DialContext: (&net.Dialer{
-		Timeout:   time.Second,
-		LocalAddr: &net.TCPAddr{IP: net.ParseIP(netns.Observer)},
-	}).DialContext,
-	DisableKeepAlives: true,
-}}
+// httpEndpoint returns the endpoint at which the observer reaches a node's HTTP port. With credentials,
+// it uses TLS. The observer has its own source address, and faults that filter or delay packets leave
+// that address alone. But a fault that takes a node's link down also cuts the observer off.
+func httpEndpoint(ip string, creds *keys.Credentials) endpoint {
+	dialer := &net.Dialer{Timeout: time.Second, LocalAddr: &net.TCPAddr{IP: net.ParseIP(netns.Observer)}}
+	dialTLS := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout) // net/http lets a dial outlast its request
+		defer cancel()
+		raw, err := dialer.DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		conn, err := creds.Connect(ctx, raw, keys.Agent)
+		if err != nil {
+			return nil, err
+		}
+		return conn, nil
+	}
+	scheme := "https://"
+	if creds == nil {
+		scheme = "http://"
+	}
+	// A handshake for each poll would take processor time from the cluster, so TLS connections stay open.
+	transport := &http.Transport{DialContext: dialer.DialContext, DialTLSContext: dialTLS, DisableKeepAlives: creds == nil}
+	return endpoint{&http.Client{Transport: transport}, scheme + net.JoinHostPort(ip, httpPort)}
+}
 
 // endpoint says how to reach a node's HTTP API.
 type endpoint struct {
-	client *http.Client // nil means observer
-	url    string       // without a path
+	client *http.Client
+	url    string // without a path
 }
 
 // ErrRefused says that the node refused a request and certainly did nothing.
@@ -111,7 +127,7 @@ func (n *Node) requestAt(ctx context.Context, at endpoint, limit time.Duration, 
 		return err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := cmp.Or(at.client, observer).Do(req)
+	resp, err := at.client.Do(req)
 	if err != nil {
 		return err
 	}
@@ -132,7 +148,9 @@ func (n *Node) requestAt(ctx context.Context, at endpoint, limit time.Duration, 
 }
 
 // Ready returns nil if the node can serve, which means that it can read the current lock table.
-func (n *Node) Ready(ctx context.Context) error { return n.request(ctx, "GET", "/readyz", nil, nil) }
+func (n *Node) Ready(ctx context.Context) error {
+	return n.requestAt(ctx, n.probes, requestTimeout, "GET", "/readyz", nil, nil)
+}
 
 // Status returns the node's state, with the digest of its table if requested.
 func (n *Node) Status(ctx context.Context, digest bool) (Status, error) {
@@ -222,7 +240,7 @@ func (t *Tail) follow(ctx context.Context, n *Node, now func() time.Duration) {
 	if err != nil {
 		return
 	}
-	resp, err := observer.Do(req)
+	resp, err := n.web.client.Do(req)
 	if err != nil {
 		return
 	}

@@ -21,11 +21,11 @@ type Usage struct {
 func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, "GET", n.web.url+"/metrics", nil)
+	req, err := http.NewRequestWithContext(ctx, "GET", n.probes.url+"/metrics", nil)
 	if err != nil {
 		return u, err
 	}
-	resp, err := observer.Do(req)
+	resp, err := n.probes.client.Do(req)
 	if err != nil {
 		return u, err
 	}

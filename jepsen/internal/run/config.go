@@ -25,7 +25,7 @@ type Config struct {
 	Clocks   bool          `json:"clocks,omitempty"`   // the binary's clock can be set
 	NoGuard  bool          `json:"no_guard,omitempty"` // the storage of the set workload does not check fences
 	Raw      bool          `json:"raw,omitempty"`      // clients speak the line protocol and never retry
-	Keys     bool          `json:"keys,omitempty"`     // the nodes have a cluster key, and Go clients use TLS
+	Keys     bool          `json:"keys,omitempty"`     // lockctl init sets the cluster up; see Access
 	// Race and Snapshots say how the binary was built: with the race detector, and to take
 	// snapshots often.
 	Race      bool   `json:"race,omitempty"`
@@ -89,6 +89,29 @@ func (c Config) Validate() error {
 func (c Config) Far() bool {
 	w, _ := workload.Named(c.Workload)
 	return w.Far
+}
+
+// Access says who may use a cluster.
+type Access string
+
+// A run has one of these kinds of access. Its report shows the text.
+const (
+	InitAccess      Access = "the access of lockctl init"
+	IPCLockerAccess Access = "the access of lockctl init --ipc-locker"
+	OpenAccess      Access = "open access"
+)
+
+// Access returns the access of the run's cluster. Clients that speak the line protocol themselves have
+// no TLS, like those of IPC::Locker, so their cluster must admit clients without a key.
+func (c Config) Access() Access {
+	w, _ := workload.Named(c.Workload)
+	switch {
+	case !c.Keys:
+		return OpenAccess
+	case w.IPCLocker || c.Raw:
+		return IPCLockerAccess
+	}
+	return InitAccess
 }
 
 // UsualFaults returns all faults under which a workload can run, except those that damage files.

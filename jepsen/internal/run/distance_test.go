@@ -65,7 +65,7 @@ func newSites(b *testing.B, programs string, roundTrip time.Duration) *sites {
 	s.must(err)
 	s.Cluster, err = db.New(db.Options{
 		Binary: filepath.Join(programs, "lockerd"), Lockctl: filepath.Join(programs, "lockctl"),
-		Nodes: 3, Disks: disks, Logs: b.ArtifactDir(),
+		IPCLocker: true, Nodes: 3, Disks: disks, Logs: b.ArtifactDir(),
 	})
 	s.must(err)
 	b.Cleanup(func() { s.must(s.Close()) })
@@ -97,7 +97,7 @@ func (s *sites) connect(n *db.Node) error {
 // runAt runs one of our programs on a server's host.
 func (s *sites) runAt(n *db.Node, program string, args ...string) error {
 	cmd := exec.CommandContext(s.ctx, filepath.Join(s.programs, program), args...)
-	cmd.Env = append(proc.Environ(), "IPCLOCKER_HOST="+n.Host.IP, "LOCKERD_HTTP="+n.Host.IP)
+	cmd.Env = append(proc.Environ(), "IPCLOCKER_HOST="+n.Host.IP, "LOCKERD_HTTP="+n.Host.IP, "IPCLOCKER_KEY_FILE="+s.ClientKey)
 	return n.Host.Within(func() error {
 		out, err := cmd.CombinedOutput()
 		if err != nil {

@@ -3,6 +3,7 @@ package run
 import (
 	"bytes"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,12 +27,6 @@ func (s *session) prepareJobs() (*workload.Jobs, error) {
 	if err != nil {
 		return nil, err
 	}
-	key := s.cluster.ClientKey
-	if key != "" {
-		if key, err = site.Install("client.key", key, 0o600); err != nil {
-			return nil, err
-		}
-	}
 	jobs := &workload.Jobs{Site: site, Failover: s.work.Failover, Break: func(ctx context.Context, node int, lock string, fence uint64) error {
 		return s.cluster.Nodes[node].Break(ctx, db.Hold{Locks: []string{lock}, Fence: fence}, "operator")
 	}}
@@ -39,13 +34,27 @@ func (s *session) prepareJobs() (*workload.Jobs, error) {
 		if s.work.PowerOffAfter > 0 && h.Agent == nil {
 			continue
 		}
-		env := []string{"IPCLOCKER_KEY_FILE=" + key}
+		env, err := s.installClient(site, h)
+		if err != nil {
+			return nil, err
+		}
 		if h.NamesServers {
 			env = append(env, "IPCLOCKER_HOST="+strings.Join(s.env.Hosts, ","))
 		}
 		jobs.Hosts = append(jobs.Hosts, workload.JobHost{Up: h.Up, Env: env})
 	}
 	return jobs, nil
+}
+
+// installClient gives all users of a host the client's files of lockctl init, if the cluster has keys.
+// It returns the variables through which lockersh finds them.
+func (s *session) installClient(site *testjob.Site, h *db.JobHost) (env []string, err error) {
+	if h.ClientConfig == "" {
+		return nil, nil
+	}
+	_, errKey := site.Install(filepath.Base(s.cluster.ClientKey), s.cluster.ClientKey, 0o644) // the configuration names it
+	config, err := site.Install(h.Name+".toml", h.ClientConfig, 0o644)
+	return []string{"LOCKERD_CLIENT_CONFIG=" + config}, errors.Join(errKey, err)
 }
 
 // concludeJobs records the judge's verdict, and stores the output of the jobs.

@@ -89,7 +89,7 @@ func (s *session) clusterOptions() db.Options {
 		o.Pidstatd = s.Pidstatd
 	}
 	if s.Keys {
-		o.Lockctl = s.Lockctl
+		o.Lockctl, o.IPCLocker = s.Lockctl, s.Access() == IPCLockerAccess
 	}
 	if s.work.Freezes {
 		// While a process is connected to a node's admin socket, the node does not freeze that

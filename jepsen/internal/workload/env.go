@@ -139,6 +139,8 @@ type Workload struct {
 	Drive func(ctx context.Context, e *Env) error
 	// Far puts the clients on a host that has a pidstatd, but no node.
 	Far bool
+	// IPCLocker says that some clients speak the protocol of IPC::Locker, which has no keys.
+	IPCLocker bool
 	// If Loses is true, a hold may end without a release: its limit or lease expires, it is
 	// broken, or its process dies.
 	Loses bool

@@ -100,6 +100,7 @@ func (c *Client) runJob(ctx context.Context, a gen.Action, shape testjob.Shape, 
 	record(history.Invoke, history.Acquire)
 	j, err := jobs.start(testjob.Spec{
 		Name: c.user, Lock: op.Locks[0], Host: boot, Env: host.Env, Shape: shape, Options: slices.Concat(jobOptions, end.options),
+		Provable: true,
 	})
 	if err != nil {
 		op.Error = err.Error()

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -80,7 +81,7 @@ var All = []Workload{
 		},
 	},
 	{
-		Name: "faraway", About: "like autounlock, but with the original protocol, on a host without a node", Loses: true, Far: true,
+		Name: "faraway", About: "like autounlock, but with the original protocol, on a host without a node", Loses: true, Far: true, IPCLocker: true,
 		// The leader asks the host's pidstatd whether the holder lives, but ignores the answers
 		// in the first five seconds of a hold. So the lock of a dead process stays held for a
 		// while. This workload therefore uses twice as many locks.
@@ -90,7 +91,7 @@ var All = []Workload{
 		},
 	},
 	{
-		Name: "compat", About: "half of the clients speak the protocol of IPC::Locker",
+		Name: "compat", About: "half of the clients speak the protocol of IPC::Locker", IPCLocker: true,
 		Mix: func(m *gen.Mix) { m.Names = 2 },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
 			switch {
@@ -176,7 +177,10 @@ var All = []Workload{
 		Faults:        []string{"hostcut", "hostcutall", "kill", "linkcut", "stall", "stallall", "transfer"},
 		Mix:           func(m *gen.Mix) { m.Hold = 2 * time.Second },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.runJob(ctx, a, pick(c, testjob.Shapes), pick(c, jobEnds))
+			// The servers switch no host off for a hold that fails over, and lockctl init turns failover on.
+			shape, end := pick(c, testjob.Shapes), pick(c, jobEnds)
+			end.options = slices.Concat(end.options, []string{"--failover=off"})
+			return c.runJob(ctx, a, shape, end)
 		},
 	},
 }
