@@ -8,7 +8,23 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/lockerd/lockerd/internal/job"
+	"github.com/lockerd/lockerd/internal/rules/shellword"
 )
+
+// storedCommand returns the command by which checkpoints and endings know the job. For plain words, that is the
+// equivalent call of a shell, so that hosts of all releases continue each other's jobs.
+func (r *runner) storedCommand() []string {
+	if !r.PlainWords {
+		return r.argv
+	}
+	words := make([]string, len(r.argv))
+	for i, word := range r.argv {
+		words[i] = shellword.Spelled(word)
+	}
+	return job.Shell(words)
+}
 
 // digest identifies a command line. No argument can contain a zero byte.
 func digest(argv []string) string {

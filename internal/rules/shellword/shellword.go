@@ -1,4 +1,4 @@
-// Package shellword quotes names for the commands in advice. The result is safe to print, and a shell reads it as the name.
+// Package shellword quotes words for a shell. [Last] is for the commands in advice: its result is safe to print, and a shell reads it as the name.
 package shellword
 
 import (
