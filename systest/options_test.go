@@ -127,7 +127,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		defer end()
 		u.start(b, "lockersh --name build:4.17 --try --quiet echo twice").want(75, "")
 		u.start(c, "lockersh --lock build:4.17 'echo $LOCKER_LOCK'").want(0, "lockersh: --lock build:4.17 takes any one of the locks .*\nbuild\n")
-		u.start(c, "lockersh --name build:4.17 --lock spare 'echo $LOCKER_LOCK'").want(0, "spare\n")
+		u.start(c, "lockersh --name build:4.17 --lock spare --take 1 'echo $LOCKER_LOCK'").want(0, "spare\n")
 	})
 	test("priorities and why", func(u *user) {
 		u.start(b, "lockersh --lock gpu true").want(0, "")

@@ -19,7 +19,7 @@ public class Victim {
     }
 
     static void work(String name) throws Exception {
-        try (var outer = Lockerd.acquire(name + ".taken", "--name", name); var inner = Lockerd.acquire(name, "--reentrant")) {
+        try (var outer = Lockerd.acquire(name + ".taken", "--name", name, "--take", "1"); var inner = Lockerd.acquire(name, "--reentrant")) {
             inner.lost().thenRun(() -> System.out.println("lost"));
             start("denied", () -> Lockerd.acquire(name + ".taken"));
             for (int i = 0; i < 4; i++) {

@@ -21,4 +21,4 @@ async function work({ signal }) {
 }
 
 const borrow = () => withLock(name, work, { options: ["--reentrant"] });
-await withLock(`${name}.taken`, borrow, { options: ["--name", name] }).catch(report("closed"));
+await withLock(`${name}.taken`, borrow, { options: ["--name", name, "--take", "1"] }).catch(report("closed"));

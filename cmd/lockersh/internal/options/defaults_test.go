@@ -26,7 +26,7 @@ func TestDefaultsYieldToTheCommandLine(t *testing.T) {
 		{"timeout = '90min'\nlease = 30\nquiet = true", "c", "--timeout 5400 --lease 30 --quiet c"},
 		{"timeout = 9\nlease = 30\nquiet = true", "--timeout 0 --lease 0 --no-quiet c", "c"},
 		{"timeout = 9", "-w 5 c", "-w 5 c"},
-		{"busy-status = 9", "-n -E 3 c", "--try --busy-status 3 c"},
+		{"busy-status = 9", "-n -E 3 c", "--try -E 3 c"},
 		{"on-lost-run = 'page'", "--on-lost-run= c", "c"},
 		{"connect-delay = 1\nwrong = 1", "--ignore-defaults c", "--ignore-defaults c"},
 		{"quiet = true", "--verbose c", "--verbose c"},

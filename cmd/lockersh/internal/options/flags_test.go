@@ -87,8 +87,8 @@ func TestOptionsBecomeSettings(t *testing.T) {
 	if !o.Autounlock || o.HoldLimit != client.NoLimit || !o.KeepOnClose || o.WaitLimit != 0 || o.NeedFence {
 		t.Errorf("got wrong defaults: %+v", o)
 	}
-	if !reflect.DeepEqual(s.job.Argv, []string{"/bin/sh", "-c", "echo x"}) {
-		t.Errorf("got the command %q, want one for /bin/sh", s.job.Argv)
+	if !reflect.DeepEqual(s.job.Argv, []string{"echo", "x"}) {
+		t.Errorf("got the command %q, want the words", s.job.Argv)
 	}
 	s, err = parseArgs([]string{"--lock", "a", "--timeout", "5", "--hold", "7", "--", "echo", "x  y"})
 	if err != nil {

@@ -18,7 +18,9 @@ func sameSettings(t *testing.T, args, same string) {
 	if err != nil {
 		t.Fatalf("%s: %v", same, err)
 	}
-	if got, err := parseArgs(strings.Fields("--lock x " + args)); err != nil || !reflect.DeepEqual(got, want) {
+	got, err := parseArgs(strings.Fields("--lock x " + args))
+	got.SilentIfBusy = want.SilentIfBusy
+	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%q should mean %q:\n got %+v, %v\nwant %+v", args, same, got, err, want)
 	}
 }
@@ -26,19 +28,36 @@ func sameSettings(t *testing.T, args, same string) {
 func TestOptionsOfFlock(t *testing.T) {
 	t.Setenv("SHELL", "/bin/bash")
 	for same, forms := range map[string][]string{
-		"c":                              {"-x c", "--exclusive c", "-s -x c", "--slots 2 -x c"},
+		"c":                              {"-x c", "-e c", "-s -e c", "--exclusive c", "-s -x c", "--slots 2 -x c"},
 		"--verbose c":                    {"-v c", "-xv c"},
 		"--shared c":                     {"-s c", "-xs c"},
-		"--try --busy-status 1 c":        {"-n c", "--nb c", "--nonblock c", "-xn c", "-en c", "-w 0 c"},
+		"--try --busy-status 1 c":        {"-n c", "--nb c", "--nonblock c", "--nonblocking c", "-xn c", "-en c", "-w 0 c"},
 		"--try --busy-status 0 c":        {"-n -E 0 c", "-E0 -n c", "-nE 0 c", "--conflict-exit-code=0 -n c", "--busy-status 0 -n c"},
 		"--timeout 60 --busy-status 1 c": {"-w 60 c", "-w60 c", "-xw 1m c", "--wait 60 c", "--wait=60 c", "--wai 1min c"},
 		"-- /bin/bash -c a;b":            {"-c a;b", "--command a;b", "-xc a;b"},
 		"--wait-all 7z":                  {"-w 7z", "--wait 7z", "--wait=true 7z"},
 		"--wait-all -- 5":                {"-w -- 5"},
-		"--exec 2to3":                    {"-E 2to3", "-e 2to3", "-ex 2to3"},
+		"--exec 2to3":                    {"-E 2to3", "--e 2to3", "-ex 2to3"},
+		"--no-wait-all c":                {"-o c", "--close c", "-eo c", "--wait-all -o c"},
+		"--no-wait-all -n c":             {"-no c", "-on c", "-xon c", "-xn -o c"},
+		"--no-wait-all -w 5 c":           {"-ow 5 c"},
 	} {
 		for _, args := range forms {
 			sameSettings(t, args, same)
+		}
+	}
+}
+
+func TestOnlyFlocksOptionsAreSilentAndOnlyWithoutATerminal(t *testing.T) {
+	for args, want := range map[string]bool{
+		"-n": true, "--nb": true, "--nonblocking": true, "-w 5": true, "--try -E 0": true,
+		"--try": false, "--timeout 5 --busy-status 1": false, "-n -v": false, "-x": false,
+	} {
+		for _, terminal := range []bool{false, true} {
+			s, err := Parse(strings.Fields("--lock x "+args+" c"), terminal)
+			if err != nil || s.SilentIfBusy != (want && !terminal) {
+				t.Errorf("%s, terminal %v: got %v, %v", args, terminal, s.SilentIfBusy, err)
+			}
 		}
 	}
 }
@@ -55,12 +74,6 @@ func TestMistakesInOptionsAreNamed(t *testing.T) {
 		"-c a --for 1":         "run no command",
 		"--lock -- c":          "is a variable empty?",
 		"--locklist --for 1":   "only prints",
-		"-o c":                 "give --no-wait-all",
-		"-n -o c":              "give --no-wait-all",
-		"-no c":                "give --no-wait-all",
-		"-xon c":               "give --no-wait-all",
-		"-ow 5 c":              "give --no-wait-all",
-		"--close c":            "give --no-wait-all",
 		"-u":                   "use --release",
 		"--unlock":             "use --release",
 		"-F c":                 "use --exec",
@@ -90,6 +103,9 @@ func TestReleasedAbbreviationsKeepTheirMeaning(t *testing.T) {
 		checkpoint-trust checkpointable checkpoint-wait wait-all exec for release fence-fd dhost port path connect-tries
 		connect-delay locklist json verbose debug help version`)
 	check := func(args ...string) {
+		if args[0] == "-e" { // flock's -e: see the changelog
+			return
+		}
 		var got, want raw
 		all, old := flags(&want), pflag.NewFlagSet("", pflag.ContinueOnError)
 		for _, name := range released {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lockerd/lockerd/internal/rules/shellword"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -38,13 +39,13 @@ func (s *Options) checkIdleShell(words []string, literal, isUnquoted bool) error
 	}
 	other := "to only wait for the lock, give the command true"
 	if strings.HasSuffix(shown, " FILE") {
-		other = "if the file is the job, write " + Quoted(shown)
+		other = "if the file is the job, write " + shellword.Quoted(shown)
 	}
 	if s.terminal && isScript && len(text) <= maxSpelling && transport.Printable(text) == text { // see nameWord
 		shown = strings.TrimRight(text, "; ")
 	}
 	return fmt.Errorf("the command only prepares its own shell, so a job after && or ; would run without the lock; "+
-		"put the whole line in quotes, as in lockersh OPTIONS %s; %s", Quoted(shown+" && JOB"), other)
+		"put the whole line in quotes, as in lockersh OPTIONS %s; %s", shellword.Quoted(shown+" && JOB"), other)
 }
 
 // shellChange returns a simple command without its values if it only changes its shell, and otherwise "".

@@ -4,50 +4,50 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/internal/settings/getopt"
+	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
-func TestAnyOneOfSeveralLocksGetsAWarningUnlessItIsClearlyMeant(t *testing.T) {
-	const never, onTerminal, always = 0, 1, 2
-	for args, want := range map[string]int{
-		"--lock deploy:prod":        always,
-		"--lock Foo::Bar --slots 2": always,
-		"--lock 10.0.0.1:5432":      always,
-		"--lock a --lock b":         onTerminal,
-		"--lock a":                  never,
-		"--lock a:":                 never,
-		"--lock gpu0:gpu1:gpu10":    never,
-		"--lock 1:2":                never,
-		"--lock n1a --lock n2a":     never,
-		"--name deploy:prod":        never,
-		"--name a --name b":         never,
-		"--lock a:b --all":          never,
-		"--lock a:b --take 1":       never,
-		"--lock a:b --quiet":        always,
+func TestChoiceAmongUnlikeNamesMustBeMeant(t *testing.T) {
+	const runs, warns, refused = "runs", "warns", "is refused"
+	defaults := clientconfig.Config{Lockersh: []clientconfig.Default{{Name: "failover", Value: "1m"}}}
+	for args, want := range map[string]string{
+		"--lock deploy:prod":                   warns,
+		"--lock 10.0.0.1:5432":                 warns,
+		"--lock a --lock b":                    warns,
+		"-lock a -lock b --timeout 5 -verbose": warns,
+		"--lock a --lock b --":                 warns,
+		"--lock a --lock b --job copy":         refused,
+		"--lock a --lock b -n":                 refused,
+		"--name a --name b":                    refused,
+		"--name a --lock b":                    refused,
+		"--lock Foo::Bar --slots 2":            refused,
+		"--lock a:b --quiet":                   refused,
+		"--lock a":                             runs,
+		"--lock a:":                            runs,
+		"--lock a --lock a -n":                 runs,
+		"--lock gpu0:gpu1:gpu10 -n":            runs,
+		"--lock 1:2":                           runs,
+		"--name n1a --name n2a":                runs,
+		"--name deploy:prod":                   runs,
+		"--lock a:b --all":                     runs,
+		"--lock a:b --take 1":                  runs,
+		"--name a --name b --shared --take 1":  runs,
 	} {
-		words := strings.Fields(args + " true")
-		s, err := site{goos: "linux"}.parse(words)
-		if err != nil {
-			t.Fatal(err)
+		at, words := site{goos: "linux", Config: defaults}, strings.Fields(args+" true")
+		s, err := at.read(words)
+		got, said := runs, ""
+		switch {
+		case err != nil:
+			got, said = refused, at.blameColons(err, words).Error()
+		case s.Request().Failover == 0:
+			t.Errorf("%s has lost its default", args)
+		case len(s.Warnings) > 0:
+			got, said = warns, s.Warnings[0]
 		}
-		var r raw
-		getopt.ParseCommand(flags(&r), words)
-		s.Warnings = nil
-		for _, s.terminal = range []bool{false, true} {
-			err = s.checkChoice(&r)
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		if len(s.Warnings) != want {
-			t.Errorf("%s: got the warnings %q", args, s.Warnings)
-		}
-		for _, line := range s.Warnings {
-			for _, option := range []string{"--name", "--all", "--take 1"} {
-				if !strings.Contains(line, option) {
-					t.Errorf("%q does not name %s", line, option)
-				}
-			}
+		advises := strings.Contains(said, "--all") && strings.Contains(said, "--take 1") &&
+			strings.Count(said, "use --name") == min(1, strings.Count(args, ":"))
+		if got != want || got != runs && !advises {
+			t.Errorf("%s %s: %q; want that it %s", args, got, said, want)
 		}
 	}
 }
@@ -81,7 +81,7 @@ func TestListsThatBecomeOneChoiceAreRefused(t *testing.T) {
 		"--lock b1:b2 --lock s1:s2 --all":             false,
 		"--lock b1:b2:s1:s2 --take 1":                 false,
 		"--lock b1: --lock :b2":                       false,
-		"--name b1:b2 --name s1:s2":                   false,
+		"--name b1:b2 --name s1:s2 --take 1":          false,
 	} {
 		_, err := parseArgs(strings.Fields(args + " true"))
 		if refused != (err != nil) || refused && !strings.Contains(err.Error(), "one choice") {

@@ -3,8 +3,11 @@ package options
 import (
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/rules/shellword"
 )
 
 // In these tables, "·" separates the words.
@@ -17,15 +20,48 @@ func TestWordsReachTheProgramAsTheyAre(t *testing.T) {
 		"old report", "·b", "it's·#ops", `\d+·C:\tmp·a\`, "a|b·a>b", `{"key":1}`, "select 1;", "{print $1}", "a\nb", "(·)·{}·!", "A=x y",
 		"-name·*.o·--exclude=*.tmp", "-exec·rm·{}·;", "sh·-c·echo $HOME >log &", "perl·-ne·$a++", `bash·-c·--·"$@"`, "lockersh·--lock·b·--·grep·>",
 		"ann@web-1.example:/var/log/*.gz·web:~/*.gz·s3://bucket/*", "-cp·app.jar:lib/*", `-regex·.*\.log`,
+		"$HOME·pa$$word·$(date)·`date`", "*.o·data/~$budget.xlsx·~/x", "VACUUM;", "a b &", "<b>·>=1.2·'tis", "$1 > 5", "a > b·file", "Ann <ann@example.org>",
+		"sudo·sh·-ec·>log",
 	} {
-		s, err := parseWords(`printf·%s·` + words)
-		if err != nil {
-			t.Fatalf("%s: %v", words, err)
+		want := strings.Split("job·"+words, "·")
+		s, err := parseWords("job·" + words)
+		if err != nil || !slices.Equal(s.Job().Argv, want) {
+			t.Fatalf("%s became %q (%v)", words, s.Job().Argv, err)
 		}
-		argv := s.Job().Argv
-		out, err := exec.Command(argv[0], argv[1], strings.Replace(argv[2], "%s", "%s·", 1)).Output()
+		line, _ := shellLine(append([]string{"A=1", "printf", "%s·"}, want[1:]...))
+		out, err := exec.Command("/bin/sh", "-c", line).Output()
 		if err != nil || string(out) != words+"·" {
-			t.Errorf("%s became %s (%v)", words, out, err)
+			t.Errorf("behind a shell, %s became %s (%v)", words, out, err)
+		}
+	}
+}
+
+func TestNoRefusalDependsOnFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("PATH", ".")
+	for _, line := range []string{
+		"./bob's tool·a", "./my tool·a", "my tool·>", "true·&&·./my tool", "A=1·./my tool", "cd x·y", "set -e·y", "rm·*.tmp", "./a*·b",
+	} {
+		_, without := parseWords(line)
+		for word := range strings.SplitSeq(line, "·") {
+			err := os.WriteFile(word, nil, 0o700)
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, with := parseWords(line)
+		if (with == nil) != (without == nil) {
+			t.Errorf("%s: got %v with its files, and %v without", line, with, without)
+		}
+		t.Chdir(t.TempDir())
+	}
+}
+
+func TestOnlyPlainWordsAreMarkedForTheCheckpoint(t *testing.T) {
+	for line, want := range map[string]bool{"job·a": true, "--·job·a": false, "job a": false, "A=1·job": false} {
+		s, err := parseWords("--checkpoint·ck·" + line)
+		if err != nil || s.Batch.PlainWords != want {
+			t.Errorf("%s: got %+v, %v", line, s.Batch, err)
 		}
 	}
 }
@@ -43,6 +79,9 @@ func TestIdiomsOfIPCLockerRun(t *testing.T) {
 		"echo $((1+1))·b":            "2 b\n",
 		"A=it's·printenv·A":          "it's\n",
 		program + "·a  b":            "tool a  b\n",
+		"true·&&·echo a·b  c":        "a b  c\n",
+		"exec·echo·a  b":             "a  b\n",
+		"command·-v·cd":              "cd\n",
 		"true·&&·A=1·" + program:     "tool \n",
 	} {
 		s, err := parseWords(line)
@@ -60,14 +99,14 @@ func TestIdiomsOfIPCLockerRun(t *testing.T) {
 func TestDoubtfulLineIsRefusedAndRepeatsNoOtherWord(t *testing.T) {
 	lines := map[string]string{
 		"A=a secret·job":                  "-- env",
-		"echo 'a·secret'":                 "word 1",
 		"sh·-c·'cd secret && make'":       "word 3",
 		"make·&&·A=secret make install":   "word 3",
-		"make·||·rm secret":               "word 3",
-		"cd secret &&·./export --all":     "word 2",
 		"rm·a·&&·grep·>·secret":           "quote this word inside",
+		"job·secret >out 2>&1":            "word 2",
+		"job·secret <in·&&·b":             "word 2",
+		"a·&&·>·secret":                   "word 3",
+		"A='secret'·job":                  "word 1",
 		"grep·>·secret":                   "put -- before",
-		"A=secret·make all":               "word 2",
 		"--take·gpu=1·secret=4711·job":    "repeat --take",
 		"--lock··--all·secret":            "is empty",
 		"--lock·-s·secret":                "--name",
@@ -81,7 +120,7 @@ func TestDoubtfulLineIsRefusedAndRepeatsNoOtherWord(t *testing.T) {
 		"--all·--take·a=1·--lock·b=1·job": "use --take",
 		" ":                               "is blank",
 	}
-	for _, word := range []string{">", ">log", "2>&1", "< in", "|", ";", "&", "a;", "a b &", "$HOME", "pa$$word", "$(date)", "`date`", "*.o", "log-12:*", "/srv/a:/*", "~/x", "'a b'"} {
+	for _, word := range []string{">", ">log", "2>&1", "< in", "|", ";", "&", "&>log", ">>log 2>&1 &", "'a b'", `"a b"`, "CFLAGS='-O2 -g'"} {
 		lines["job·secret·"+word] = "word 3 of the command may be meant for a shell"
 	}
 	for line, want := range lines {
@@ -96,7 +135,8 @@ func FuzzShellLine(f *testing.F) {
 	f.Add(`sh·-c·a "b" \c·$(d e)`)
 	f.Fuzz(func(t *testing.T, text string) {
 		s, words := Options{terminal: true}, strings.Split(text, "·")
-		line, err := s.shellLine(words)
+		line, _ := shellLine(words)
+		err := s.checkWords(words)
 		if err != nil && strings.Contains(err.Error(), "\n") || len(words) > 1 && leavesQuoteOpen(line) {
 			t.Errorf("got %q, %v", line, err)
 		}
@@ -154,7 +194,7 @@ func FuzzProgramNameIgnoresValues(f *testing.F) {
 	f.Add(`a "b" $(c) 'd'; e`)
 	f.Fuzz(func(t *testing.T, text string) {
 		simpleCommands(text)
-		if got, _ := programNames([]string{"A=" + Quoted(text), "make"}, false); got != "make" {
+		if got, _ := programNames([]string{"A=" + shellword.Quoted(text), "make"}, false); got != "make" {
 			t.Fatalf("got %q", got)
 		}
 	})

@@ -26,7 +26,7 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 		{"parallel below a wrapper", first + `(timeout 60 lockersh --lock $A --for $$ --try; echo $?); >end; wait`, "75", "held by"},
 		{"parallel slots", `MODE="--slots 2"; ` + first + `(take $MODE; holds; drop; holds); >end; wait`, "2 1", ""},
 		{"parallel readers", `MODE=--shared; ` + first + `(take $MODE; drop --for $$; holds); >end; wait`, "1", ""},
-		{"parallel any of two", first + `(take --lock $B; holds $B); >end; wait`, "1", "/B, which is one of"},
+		{"parallel any of two", first + `(take --lock $B --take 1; holds $B); >end; wait`, "1", "/B, which is one of"},
 		{"shell waits for its subshell", first + `(await queued; echo waits; >end) & take; echo $?; wait; holds`, "waits 0 1", ""},
 		{"subshell beside its shell", `take; (take; echo $?; >end) & (await test -e end); wait; holds`, "77 1", "its own shell"},
 		{"renewal in the background", `take --hold 100; (take --hold 100; echo $?; >end) & (await test -e end); wait; holds`, "0 1", "takes nothing more"},
@@ -43,8 +43,8 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 		{"shared and then exclusive", `take --shared; take; echo $?; holds`, "69 1", "in shared mode"},
 		{"one and then all", `take; take --lock $B --all; echo $?; holds; holds $B`, "77 1 0", "wait for itself"},
 		{"all and then one", `take --lock $B --all; take; echo $?; holds`, "77 1", "wait for itself"},
-		{"all and then any", `take --lock $B --all; take --lock $B; echo $?; holds; holds $B`, "0 1 1", "already holds"},
-		{"any and then all", `take --lock $B --quiet; take --lock $B --all; echo $?; holds`, "69 1", "already holds"},
+		{"all and then any", `take --lock $B --all; take --lock $B --take 1; echo $?; holds; holds $B`, "0 1 1", "already holds"},
+		{"any and then all", `take --lock $B --take 1 --quiet; take --lock $B --all; echo $?; holds`, "69 1", "already holds"},
 		{"release one of all", `take --lock $B --all; drop; echo $?; holds $B; drop --lock $B; holds $B`, "64 1 0", "nothing was released"},
 		{"release one of two", `take; lockersh --lock $B --for $$; drop; holds; holds $B`, "0 1", ""},
 		{"release any", `take; drop --lock $B; echo $?; holds`, "0 0", ""},
@@ -54,7 +54,8 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 		{"empty name before a letter", `lockersh --lock $EMPTY -s true`, "", "is a variable empty"},
 		{"empty name among all", `take --lock "$EMPTY" --all`, "", "one --lock is empty"},
 		{"nested words", `lockersh --lock $A lockersh --lock $B "cd '.' && lockersh --locklist" | grep -c "^$B "`, "1", ""},
-		{"flock gives up", `take; lockersh --lock $A -n -c 'echo ran'; echo $?`, "1", "held by"},
+		{"flock gives up", `take; lockersh --lock $A -n -c 'echo ran' 2>&1; echo $?`, "1", ""},
+		{"flock's wait ends", `take; lockersh --lock $A -w 0.5 -E 0 echo ran 2>&1; echo $?`, "0", ""},
 	} {
 		for _, shell := range []string{"sh", "bash"} {
 			t.Run(c.name+"/"+shell, func(t *testing.T) {
