@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // TestFreezeExampleInDocs runs the commands of the example in docs/guides/freezing.md.
@@ -59,5 +61,35 @@ func TestFreezeExampleInDocs(t *testing.T) {
 	defer func() { must(t, unix.Unmount("/mnt/try", 0)) }()
 	if b, err := os.ReadFile("/mnt/try/file"); err != nil || len(b) == 0 {
 		t.Errorf("the file in the copy has %q, %v; want some content", b, err)
+	}
+}
+
+func TestFirstStepsWithAReadOnlyHome(t *testing.T) {
+	testenv.NeedProgram(t, "make")
+	t.Parallel()
+	if !inside(t, unix.CLONE_NEWNS) {
+		return
+	}
+	must(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
+	u, home := newUser(t, nil), t.TempDir()
+	must(t, unix.Mount("tmpfs", home, "tmpfs", unix.MS_RDONLY, ""))
+	defer func() { must(t, unix.Unmount(home, 0)) }()
+	passwd := filepath.Join(u.home, "passwd")
+	must(t, os.WriteFile(passwd, []byte("root:x:0:0::"+home+":/bin/sh\n"), 0o644))
+	must(t, unix.Mount(passwd, "/etc/passwd", "", unix.MS_BIND, ""))
+	defer func() { must(t, unix.Unmount("/etc/passwd", unix.MNT_DETACH)) }()
+	must(t, os.Symlink(lockersh, filepath.Join(u.home, "lockersh")))
+
+	plain := "unset LOCKERSH_LOCAL_HOME; HOME=~root; "
+	sh := u.shell(nil)
+	sh.run(plain+`make -s -f "$1" -o programs try BIN=.`, must1(filepath.Abs("../Makefile"))(t)).want(0, "it works\n")
+
+	// The home may have become read-only after earlier calls.
+	for _, dir := range []string{".", ".local/state/lockerd-local", ".local/state/lockerd-local/" + must1(os.Hostname())(t)} {
+		must(t, unix.Mount("", home, "", unix.MS_REMOUNT, ""))
+		must(t, os.MkdirAll(filepath.Join(home, dir), 0o700))
+		must(t, unix.Mount("", home, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""))
+		sh.run(plain+"lockersh --local --lock build echo ran").
+			want(69, "lockersh: .*read-only file system; make this home directory writable, or give all calls the same LOCKERSH_LOCAL_HOME\n")
 	}
 }

@@ -49,7 +49,7 @@ func start(ctx context.Context, dir string) error {
 	needed := func() bool { return !answers(ctx, dir) }
 	startLock, err := lockFile(ctx, filepath.Join(dir, "start.lock"), needed)
 	if startLock == nil {
-		return err
+		return adviseIfReadOnly(err)
 	}
 	defer startLock.Close()
 	if !needed() {
