@@ -2,12 +2,19 @@ package call
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"io"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/host/netfs"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // This file detects that the shell's ">FILE" has truncated the output of a job that --once then skips.
@@ -15,12 +22,60 @@ import (
 var errEmptied = errors.New("this call is skipped, but > has emptied its output file: run the job again without --once, and redirect inside the quoted command, or use >>")
 
 // hasEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",
-// the caller's shell has already truncated the file that another call has written.
+// the caller's shell has already truncated the file that another call may have written.
 func (s *Call) hasEmptiedOutput(err error) bool {
 	hasNotRun := exitcode.IsSkipped(err) || errors.As(err, new(exitcode.Busy))
 	writesOutput := s.Opt.LogPath == "" && !s.Opt.Stdio
-	return s.Request.Once > 0 && hasNotRun && writesOutput && outputWasEmptied()
+	return s.Request.Once > 0 && hasNotRun && writesOutput && outputWasEmptied() && !s.isOutOfRunsReach(err)
 }
+
+// isOutOfRunsReach reports whether the run that is in the way of this call cannot have written our output file. In doubt, it can.
+func (s *Call) isOutOfRunsReach(err error) bool {
+	l := s.Outcome.asker
+	if l == nil || !netfs.IsPrivate(unix.Stdout) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), query.ExplainTime)
+	defer cancel()
+	why, unanswered := l.Why(ctx, s.Request.Locks[0])
+	if unanswered != nil {
+		return false
+	}
+	hosts := hostsOfHolders(why)
+	if exitcode.IsSkipped(err) {
+		hosts = hostsOfOwner(why, transport.ToUTF8(l.WaitedFor()))
+	}
+	return len(hosts) > 0 && !slices.Contains(hosts, "") && !slices.Contains(hosts, transport.ToUTF8(client.FQDN()))
+}
+
+// hostsOfHolders returns nil if the answer lacks some holders.
+func hostsOfHolders(why api.Why) (hosts []string) {
+	if why.Holds > len(why.Holders) {
+		return nil
+	}
+	for _, h := range why.Holders {
+		hosts = append(hosts, namesOfHost(h)...)
+	}
+	return hosts
+}
+
+// hostsOfOwner covers the owner's hold, and its ended runs.
+func hostsOfOwner(why api.Why, owner string) (hosts []string) {
+	for _, h := range why.Holders {
+		if h.Owner == owner {
+			hosts = append(hosts, namesOfHost(h)...)
+		}
+	}
+	for _, r := range why.Runs {
+		if r.Owner == owner {
+			hosts = append(hosts, r.Host)
+		}
+	}
+	return hosts
+}
+
+// namesOfHost includes the host around a container.
+func namesOfHost(h api.Holder) []string { return []string{h.Host, cmp.Or(h.On, h.Host)} }
 
 // leaveSchedule prepares the report of errEmptied. The cluster ignores the failure of a call that it would skip, and
 // any success closes that of a spare. So the report comes from a plain call of the same job.
