@@ -18,6 +18,7 @@ type news struct {
 
 // Obstacles returns the holds of which the server has told a waiting [Locker.Lock], without sending a
 // request. For each lock, that is one hold whose host is silent, or that may never end because it is unwatched.
+// Otherwise it is one hold of a lock that only the processes of ended commands keep.
 // If some holds await [Locker.ConfirmWrites], the list has all of these instead.
 // If Options.Request is set, the list begins with the holds that Options.PID has of the locks. It has at most
 // [transport.MaxNews] entries, each for one lock, and may be 15 s old.

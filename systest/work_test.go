@@ -18,8 +18,52 @@ const workerScript = `cat >worker <<'END'
 END
 `
 
+// closeInherited makes bash close its descriptors, as Python, Java and sudo do for their children.
+const closeInherited = `for n in {3..99}; do eval "exec $n>&-"; done`
+
+func TestServerWithoutTheDescriptorKeepsTheLockOnlyAfterAFailure(t *testing.T) {
+	needInterpreters(t, "bash")
+	t.Parallel()
+	d := newDesk(t)
+	d.use(d.start(farm.Options{}).Nodes[0])
+	d.expect(0, "", workerScript)
+	for i, options := range []string{"", "--lease 1m", "--exec"} {
+		for status, want := range []string{"free", "busy"} {
+			if options == "--exec" && status == 0 && !kernelTellsExits(t) {
+				continue
+			}
+			name, patience := fmt.Sprintf("server%d-%d", i, status), []string{"60", "1"}[status]
+			d.shell().run(strings.ReplaceAll(awaitFunction+`lockersh --lock NAME `+options+` -- bash -c "$1" NAME >/dev/null 2>&1 & job=$!
+				await test -e NAME.began
+				lockersh --quiet --timeout `+patience+` --lock NAME echo free || echo busy
+				test ! -e NAME.result; : >NAME.go; await test -e NAME.result; wait $job || true`, "NAME", name),
+				fmt.Sprintf("(%s; exec sh worker $0) & exit %d", closeInherited, status)).expect(0, "^"+want+"\n$")
+		}
+	}
+}
+
+func TestBreakSparesTheProcessesThatKeepNoLock(t *testing.T) {
+	needInterpreters(t, "bash", "setsid")
+	t.Parallel()
+	d := newDesk(t)
+	f := d.start(farm.Options{})
+	awaitLatestFormat(t, f)
+	d.use(f.Nodes[0])
+	d.expect(0, "", workerScript)
+	for i, options := range []string{"", "--lease 1m", "--exec"} {
+		name := fmt.Sprint("job", i)
+		d.shell().run(strings.ReplaceAll(awaitFunction+`lockersh --lock NAME `+options+` -- bash -c "$1" NAME >/dev/null 2>&1 &
+			await test -e NAME.began -a -e NAME-daemon.began
+			isKept() { lockctl why NAME | grep -q 'kept by'; }
+			await isKept; sleep 0.2 # a cancel of this age cannot have ended the command
+			lockctl break NAME >/dev/null; lockersh --quiet --timeout 60 --lock NAME true
+			: >NAME.go; : >NAME-daemon.go; await test -e NAME-daemon.result; ls NAME*.result`, "NAME", name),
+			`setsid -f sh worker $0-daemon; sh worker $0 &`).expect(0, "^"+name+"-daemon.result\n$")
+	}
+}
+
 func TestLeftWorkKeepsTheLockAsUnderFlock(t *testing.T) {
-	needInterpreters(t, "bash", "flock", "timeout", "xargs")
+	needInterpreters(t, "bash", "flock", "setsid", "timeout", "xargs")
 	t.Parallel()
 	scripts := []struct {
 		name, text string
@@ -30,6 +74,8 @@ func TestLeftWorkKeepsTheLockAsUnderFlock(t *testing.T) {
 		{"substitution", `echo rows > >(cat; sh worker $0)`, 0},
 		{"xargs", `printf "%s\n" "sh worker $0 & exit 255" true | xargs -P2 -d "\n" -n1 sh -c`, 124},
 		{"timeout", `timeout --foreground 1h sh -c "sh worker $0 & until grep -q ^State:.S /proc/\$PPID/status; do :; done; kill -ALRM \$PPID; wait"`, 124},
+		{"su", `setsid -w sh -c "sh worker $0 & exit 1"`, 1}, // su -c makes such a session
+		{"closed-above", `(sh worker $0 & ` + closeInherited + `; wait) &`, 0},
 		{"inner", `lockersh --lock $0-inner -- sh -c "sh worker $0 &"; exit 3`, 3},
 	}
 	d := newDesk(t)
@@ -64,12 +110,17 @@ func TestLeftWorkIsNamedAndReachesTheAlarm(t *testing.T) {
 	d.use(f.Nodes[0])
 	d.expect(0, "", workerScript)
 	// A caller that reads the output to its end must not wait for the shepherd.
-	const line = `lockersh: the command has ended, but the lock %s lasts until the end of sh \(\d+\)[^\n]* setsid, or give --no-wait-all\n`
 	for lock, status := range map[string]int{"fails": 3, "succeeds": 0} {
-		d.expect(0, fmt.Sprintf("^"+line+"status %d\n$", lock, status), fmt.Sprintf(
+		d.expect(0, fmt.Sprintf("^status %d\n$", status), fmt.Sprintf(
 			`{ lockersh --lock %[1]s --job %[1]s 'sh worker %[1]s >/dev/null 2>&1 & exit %d' && echo status 0 || echo status $?; } 2>&1 | cat`, lock, status))
 		d.awaitOutput(`kept by.* sh \(\d+\)`, "lockctl why "+lock)
 	}
+	d.expect(0, `lockersh: the command has ended, but the lock verbose lasts until the end of sh \(\d+\)[^\n]* setsid, or give --no-wait-all\n`,
+		"lockersh --verbose --lock verbose 'sh worker verbose >/dev/null 2>&1 &' 2>&1; touch verbose.go")
+	const reason = `succeeds is held by .* has ended, but the lock is kept by sh \(\d+\)`
+	d.expect(0, "^lockersh: not run: "+reason, "! lockersh -n --lock succeeds true 2>&1")
+	d.shell().run(awaitFunction+`lockersh --lock succeeds true 2>mail & waiter=$!
+		await test -s mail; cat mail; kill $waiter; wait $waiter || true`).expect(0, "^lockersh: waiting: "+reason)
 	d.expect(0, "^$", "lockersh --exec --lock exec 'sh worker exec >/dev/null 2>&1 &'")
 	d.expect(0, "^$", `lockersh --lock free --no-wait-all 'sh worker free >/dev/null 2>&1 &'
 		lockersh --lock free 'setsid sh worker free >/dev/null 2>&1 &' 2>/dev/null; lockersh --quiet --lock free true`)

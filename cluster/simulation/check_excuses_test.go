@@ -273,7 +273,7 @@ var endingExcuses = []excuse{
 
 // daemonExcuses let a daemon outlast its job. No other process may.
 var daemonExcuses = []excuse{
-	{guarantees, "After an ordinary end, each process that has left the job's session is a daemon", func(j *fateJob, _ *holdFate) bool {
+	{guarantees, "After an ordinary end, a daemon of any age keeps no lock", func(j *fateJob, _ *holdFate) bool {
 		return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
 	}},
 	{guarantees, "A daemon, such as ssh-agent, does not keep the lock", func(j *fateJob, _ *holdFate) bool {

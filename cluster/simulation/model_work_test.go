@@ -139,7 +139,7 @@ func (j *fateJob) startCommand() {
 		if j.plan.dice%3 == 0 || j.plan.shape == sudoAlarmShape { // the work ignores SIGTERM
 			cleanup = 0
 		}
-		w.fork(herdtest.Process{Process: herd.Process{Barred: true}}, habit{endAt: end, cleanup: cleanup})
+		w.fork(herdtest.Process{NoPipe: true, Process: herd.Process{Barred: true}}, habit{endAt: end, cleanup: cleanup})
 	case nestedShape:
 		j.host.after(tick, j.callLockersh)
 	case podmanShape:
@@ -256,7 +256,7 @@ func (j *fateJob) pins() bool { return j.work.pins() || j.engineTrouble() }
 
 // pins leaves the containers out.
 func (w *fateWork) pins() bool {
-	return w.tree != nil && slices.ContainsFunc(w.tree.Tree(), herd.Process.Pins)
+	return w.tree != nil && slices.ContainsFunc(w.tree.Herd.Freed.Without(w.tree.Tree()), herd.Process.Pins)
 }
 
 // isSpared reports whether a pause would harm the job, and its lock cannot move.
@@ -332,7 +332,7 @@ func (j *fateJob) excuseDaemons() {
 	}
 	for _, p := range w.tree.All {
 		h := w.habits[p.PID]
-		h.counted = h.counted || h.daemon && slices.Contains(w.tree.Herd.Daemons, p.Session)
+		h.counted = h.counted || h.daemon && slices.Contains(w.tree.Herd.Daemons, p.Session) || w.tree.Herd.Freed.Has(p.PID, p.Session)
 		if !h.daemon || h.excused || w.commandEnded.IsZero() {
 			continue
 		}
@@ -384,7 +384,7 @@ func (w *fateWork) result() holder.Result {
 		r.Status = 128 + int(h.Status.Signal())
 	}
 	if h.Stuck {
-		r.Survivors = len(h.Workers(w.tree.Tree()))
+		r.Survivors = len(h.Workers(h.Freed.Without(w.tree.Tree())))
 	}
 	return r
 }

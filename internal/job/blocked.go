@@ -22,8 +22,8 @@ const blockedTime = 500 * time.Millisecond
 // A descendant is a process that is known without its stat file.
 type descendant struct{ pid, parent int }
 
-// listBlindly lists the job below the subreaper root, parents first.
-func listBlindly(root int) (all []descendant) {
+// listBlindly lists the job below the subreaper root, parents first. It leaves the freed processes out.
+func listBlindly(root int, freed herd.Freed) (all []descendant) {
 	if procfs.Check() != nil { // the pids in /proc would mean other processes
 		return nil
 	}
@@ -32,7 +32,8 @@ func listBlindly(root int) (all []descendant) {
 		besideJob := parent == root && (outsiders.Has(pid) || procfs.Of(pid).Name() == procfs.DecoyName)
 		// A look at a descriptor may wait for execve(2), but the name does not. So a server of another name is missed here.
 		isServer := procfs.Of(pid).Name() == "lockerd" && outsiders.IsServer(pid)
-		outside[pid] = outside[parent] || besideJob || isServer
+		isFreed := len(freed) > 0 && freed.Has(pid, sessionOf(pid))
+		outside[pid] = outside[parent] || besideJob || isServer || isFreed
 		if !outside[pid] {
 			all = append(all, descendant{pid, parent})
 		}
@@ -42,8 +43,8 @@ func listBlindly(root int) (all []descendant) {
 
 // killBlindly stops all processes first, so that no parent sees its child die, and takes its next step.
 // It only asks sudo to stop: see herd.Process.Relays.
-func killBlindly(root int) {
-	all := listBlindly(root)
+func killBlindly(root int, freed herd.Freed) {
+	all := listBlindly(root, freed)
 	relays := relaysAmong(all)
 	for _, p := range all {
 		p.signal(syscall.SIGSTOP)
@@ -62,6 +63,7 @@ func killBlindly(root int) {
 type backstop struct {
 	deadline *deadline
 	pauses   bool // otherwise the job is killed at its deadline
+	freed    func() herd.Freed
 
 	mu      sync.Mutex
 	timer   *time.Timer // nil while the herd is idle
@@ -106,13 +108,13 @@ func (b *backstop) act() {
 	case b.pauses:
 		b.stopAll()
 	default:
-		killBlindly(os.Getpid())
+		killBlindly(os.Getpid(), b.freed())
 	}
 	b.timer.Reset(herd.CheckInterval)
 }
 
 func (b *backstop) stopAll() {
-	for _, p := range listBlindly(os.Getpid()) {
+	for _, p := range listBlindly(os.Getpid(), b.freed()) {
 		state, _ := procfs.Of(p.pid).Status("State")
 		if state == "" || state[0] != 'T' && state[0] != 't' {
 			b.stopped[p.pid] = true
@@ -136,7 +138,7 @@ func (b *backstop) resumeLocked() {
 	if len(b.stopped) == 0 {
 		return
 	}
-	for _, p := range slices.Backward(listBlindly(os.Getpid())) {
+	for _, p := range slices.Backward(listBlindly(os.Getpid(), nil)) {
 		if b.stopped[p.pid] {
 			p.signal(syscall.SIGCONT)
 		}
@@ -147,7 +149,7 @@ func (b *backstop) resumeLocked() {
 // coverLoss kills a job that has lost its lock, if the shepherd has not done so in its time.
 func (s *supervisor) coverLoss() {
 	if s.shepherded {
-		killBlindly(s.pid)
+		killBlindly(s.pid, s.herd.Freed)
 		s.after(blockedTime, s.coverLoss)
 	}
 }
@@ -174,7 +176,7 @@ func (j *Job) watchStart(started <-chan struct{}) (cause error) {
 			return nil
 		case <-time.After(herd.CheckInterval):
 		}
-		all := listBlindly(j.pid)
+		all := listBlindly(j.pid, nil)
 		if len(all) != 1 || !slices.Equal(procfs.Of(all[0].pid).Args(), procfs.Of(j.pid).Args()) {
 			continue // the shepherd is only slow: it has not forked yet, or the command runs
 		}
@@ -189,6 +191,6 @@ func (j *Job) watchStart(started <-chan struct{}) (cause error) {
 			}
 		}
 	}
-	killBlindly(j.pid)
+	killBlindly(j.pid, nil)
 	return cause
 }

@@ -30,7 +30,7 @@ func hungProgram(t *testing.T) (path string, server *testfs.Mount) {
 func TestProcessThatHangsInExecDelaysNoPause(t *testing.T) {
 	tool, server := hungProgram(t)
 	p := startPausable(t, tool+` & tool=$!; (`+steps+`); wait $tool`)
-	testwait.Until(t, "the hang", func() bool { return isExecuting(listBlindly(p.command)[0].pid) })
+	testwait.Until(t, "the hang", func() bool { return isExecuting(listBlindly(p.command, nil)[0].pid) })
 	before := p.pause(t)
 	time.Sleep(herd.CheckInterval)
 	if got := p.count(); got != before {
@@ -61,10 +61,10 @@ func TestBackstopKeepsTheDeadlineOfABlockedHerd(t *testing.T) {
 	defer d.close()
 	defer func() { KillBelow(); j.Wait() }()
 	stopped := func() int {
-		return len(slices.DeleteFunc(listBlindly(j.pid), func(p descendant) bool { return !isStopped(p.pid) }))
+		return len(slices.DeleteFunc(listBlindly(j.pid, nil), func(p descendant) bool { return !isStopped(p.pid) }))
 	}
 	testwait.Until(t, "the workers", func() bool { return len(procfs.Of(j.pid).Children()) == 2 })
-	b := &backstop{deadline: d, pauses: true, stopped: make(map[int]bool)}
+	b := &backstop{deadline: d, pauses: true, freed: j.freed, stopped: make(map[int]bool)}
 	d.extend(bootTime(t), false)
 	b.expect()
 	defer b.rest()

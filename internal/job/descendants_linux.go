@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -27,6 +28,7 @@ type descendantFinder struct {
 
 	mu     sync.Mutex
 	pidfds map[int]*pidfd.Handle // by pid: the pidfds of signalled processes that have not ended
+	freed  herd.Freed            // no search finds these processes
 }
 
 // A search of the process table can miss a process in two ways:
@@ -58,7 +60,7 @@ func (k *descendantFinder) findLocked(stop bool) (found []process) {
 		if i > 0 {
 			time.Sleep(searchPause)
 		}
-		found = k.findOnce(stop)
+		found = slices.DeleteFunc(k.findOnce(stop), func(p process) bool { return k.isFreed(p.pid) })
 		if len(found) > 0 {
 			break
 		}
@@ -116,7 +118,7 @@ func (k *descendantFinder) pass(checked map[int]bool, stop bool) (tied []process
 		if !k.hasMark(pid) {
 			continue
 		}
-		if stop {
+		if stop && !k.isFreed(pid) {
 			k.stop(pid)
 		}
 		if p, ok := readProcess(pid); ok {
@@ -124,6 +126,19 @@ func (k *descendantFinder) pass(checked map[int]bool, stop bool) (tied []process
 		}
 	}
 	return tied, fresh
+}
+
+// isFreed reports whether a process or one of its ancestors is in k.freed.
+func (k *descendantFinder) isFreed(pid int) bool {
+	if len(k.freed) == 0 {
+		return false
+	}
+	for s := range ancestors(pid) {
+		if k.freed.Has(int(s.PID), int(s.Session)) {
+			return true
+		}
+	}
+	return false
 }
 
 // signalled lists the processes that were signalled and have not ended. They may have lost the

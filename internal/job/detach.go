@@ -19,13 +19,16 @@ import (
 // number of that descriptor is its first argument. Detach returns the other end.
 //
 // Call Detach before [Prepare]. Prepare makes us a subreaper, so we would adopt any later orphan.
-func Detach(name string, args ...string) (*os.File, error) {
+func Detach(name string, args ...string) (*os.File, error) { return detachWith(name, args) }
+
+// detachWith gives the new process further descriptors, which follow that of the socket.
+func detachWith(name string, args []string, files ...uintptr) (*os.File, error) {
 	ours, sock, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
 	argv := append([]string{name, strconv.Itoa(reexec.FirstFile)}, args...)
-	err = reexec.Detach(reexec.Helper{Argv: argv, Env: os.Environ(), Files: []uintptr{uintptr(sock)}})
+	err = reexec.Detach(reexec.Helper{Argv: argv, Env: os.Environ(), Files: append([]uintptr{uintptr(sock)}, files...)})
 	_ = unix.Close(sock)
 	if err != nil {
 		_ = ours.Close()

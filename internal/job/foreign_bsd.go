@@ -42,5 +42,5 @@ func (f *Foreign) Over() <-chan struct{} {
 	})
 }
 
-// isChildOf is asked only of shepherds, which these systems lack.
+// isChildOf is false, so each process is judged by itself.
 func (process) isChildOf(process) bool { return false }

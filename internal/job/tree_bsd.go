@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/host/bsdproc"
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
@@ -74,6 +75,7 @@ type descendantFinder struct {
 
 	mu    sync.Mutex
 	known map[int]uint64 // the start times of the processes that the last search found, by pid
+	freed herd.Freed     // no search finds these processes
 }
 
 // own finds the descendants of this process.
@@ -110,7 +112,7 @@ func (k *descendantFinder) findOnce() (found []process) {
 	known := make(map[int]uint64)
 	var add func(p bsdproc.Process, unsure bool)
 	add = func(p bsdproc.Process, unsure bool) {
-		if seen[p.PID] || p.Ended {
+		if seen[p.PID] || p.Ended || len(k.freed) > 0 && k.freed.Has(p.PID, sessionOf(p.PID)) {
 			return
 		}
 		seen[p.PID] = true

@@ -16,7 +16,9 @@
 //   - A process with a Watcher gets SIGSTOP only if the lock could move, or for an outer job.
 //   - A job that is ended during a pause takes no further step. Only its relays run again ([Process.Relays]).
 //   - A relay gets SIGKILL only after a signal that it passes on, and after SIGALRM.
-//   - With Terms.WaitSession, no job is over while a child is left in its session, however the command has ended.
+//   - With Terms.WaitSession, no job is over while a child in its session may have the work pipe. Unless the command
+//     has ended with status 0, no job is over while any child is left in its session.
+//   - A process of Progress.Freed is never ended. It takes part in a pause only if an outer job has asked for that pause.
 //   - A job that has lost its lock is over only when all its processes have ended. That includes its daemons,
 //     as far as a signal reaches them.
 package herd

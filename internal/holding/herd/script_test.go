@@ -27,6 +27,7 @@ import (
 //
 //	fork PARENT [setsid] [TRAIT]...   a parent of 1 makes an orphan
 //	setsid PID, return PID            the latter ends the system call of a busy process
+//	close PID                         it closes the work pipe
 //	continue PID                      its tracer lets it run
 //	exit PID [CODE], kill PID SIGNAL  the signal comes from outside
 //	cancel SIGNAL, pass SIGNAL, lose  orders of the wrapper
@@ -39,7 +40,7 @@ import (
 //	looks                             how often the herd has read the tree or a state since the last "looks"
 //
 // After a line that ends with "unnoticed", the herd gets no event. The traits are untraceable, hidden,
-// barred, relays, traced, watched, stubborn, shepherd, conmon, attached, removes, idle, stoppable, busy and forks: see herdtest.Process. The output has the
+// barred, relays, traced, watched, stubborn, shepherd, conmon, attached, removes, idle, stoppable, busy, nopipe, secret and forks: see herdtest.Process. The output has the
 // events that cause actions or change the progress.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -96,7 +97,7 @@ func traitsOf(has func(string) bool) herdtest.Process {
 		Process:     herd.Process{Hidden: has("hidden"), Barred: has("barred"), Relays: has("relays"), Traced: has("traced")},
 		Untraceable: has("untraceable"), Stubborn: has("stubborn"), Shepherd: has("shepherd"), Busy: has("busy"), ForksOnStop: has("forks"),
 		Conmon: has("conmon"), Attached: has("attached"), Removes: has("removes"), Idle: has("idle"), Observed: has("watched"),
-		Stoppable: has("stoppable"),
+		Stoppable: has("stoppable"), NoPipe: has("nopipe"), Secret: has("secret"),
 	}
 }
 
@@ -114,6 +115,8 @@ func (h host) play(t *testing.T, words []string) {
 		h.Fork(pid, traitsOf(has), has("setsid"))
 	case "setsid":
 		p.Session = pid
+	case "close":
+		p.NoPipe = true
 	case "return":
 		p.Busy = false
 	case "exit":
@@ -176,6 +179,9 @@ func (h host) progress() string {
 	for _, session := range h.Herd.Daemons {
 		words = append(words, fmt.Sprint("daemon=", session))
 	}
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(h.Herd.Freed))) {
+		words = append(words, fmt.Sprint("freed=", id))
+	}
 	if slices.ContainsFunc(h.All, (*herdtest.Process).Pins) {
 		words = append(words, "pinned")
 	}
@@ -232,6 +238,33 @@ func TestCommandThatLeavesNothingCostsNoLook(t *testing.T) {
 	h.Herd.Step(reaped, h)
 	if !h.Herd.Over() || h.Herd.Next() != 0 || h.lists+h.Looks != 0 {
 		t.Errorf("over: %v; next tick: %v; %d further lists and %d looks", h.Herd.Over(), h.Herd.Next(), h.lists, h.Looks)
+	}
+}
+
+// forkingHost lets a process with the work pipe fork and exit while the herd looks at its parent.
+type forkingHost struct {
+	host
+	runner int
+}
+
+func (f *forkingHost) MayHoldPipe(pid int) bool {
+	if p := f.Find(f.runner); p != nil {
+		f.Fork(p.PID, herdtest.Process{}, false)
+		f.Exit(p, 0)
+	}
+	return f.host.MayHoldPipe(pid)
+}
+
+func TestWorkThatForksAndExitsDuringALookKeepsTheLock(t *testing.T) {
+	h := &forkingHost{host: newHost(herd.Terms{Rest: herd.AwaitRest, WaitSession: true}, herdtest.Process{}, func(herd.Action) {}), runner: 4}
+	for _, line := range []string{"fork 2", "fork 3", "close 3", "exit 2 0 unnoticed"} {
+		h.play(t, strings.Fields(line))
+	}
+	reaped := h.Zombies[0].Reaped
+	h.Zombies = nil
+	h.Herd.Step(reaped, h)
+	if h.Herd.Over() {
+		t.Error("the job is over, although a process with the work pipe is left")
 	}
 }
 

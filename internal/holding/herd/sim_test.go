@@ -25,12 +25,14 @@ type simulation struct {
 	script []string
 
 	outer         bool
+	hadOuter      bool // an outer job has asked for the present pause
 	cutShort      bool
 	mayKill       bool                  // a user or the cluster has asked for an end
 	deadBy        time.Duration         // when all processes must have ended; 0 for never
 	asked         map[int]time.Duration // when each relay has last got a signal to pass on
 	detached      map[int]bool          // the sessions that have had an orphan
 	stoppedByUser map[int]bool
+	freed         map[int]bool // the orphans that the herd has once freed
 	wasHidden     map[int]bool // such a process appears when its parent ends, and runs until the next look
 }
 
@@ -38,7 +40,7 @@ type simulation struct {
 func TestRandomJobsKeepTheInvariants(t *testing.T) {
 	for seed := range *seeds {
 		s := &simulation{t: t, random: rand.New(rand.NewPCG(seed, 0)), stoppedByUser: make(map[int]bool), wasHidden: make(map[int]bool)}
-		s.asked, s.detached = make(map[int]time.Duration), make(map[int]bool)
+		s.asked, s.detached, s.freed = make(map[int]time.Duration), make(map[int]bool), make(map[int]bool)
 		first := "job " + s.oneOf("", "", "leave", "end", "kill") + s.oneOf("", " session") + s.some("waitall", "anyend", "lease", "nograce", "deadly", "relays", "untraceable", "stubborn")
 		has := func(word string) bool { return slices.Contains(strings.Fields(first), word) }
 		s.script = []string{fmt.Sprint("# seed ", seed), first}
@@ -81,7 +83,7 @@ func (s *simulation) mustPause() bool { return s.IsLate && !s.maySpare() || s.ou
 
 // maySpare reports whether the lock stays, and a pause that has not begun would harm the job.
 func (s *simulation) maySpare() bool {
-	return s.Confirmed && s.Herd.Pause && !s.Herd.Held && slices.ContainsFunc(s.Tree(), herd.Process.Watched)
+	return s.Confirmed && s.Herd.Pause && !s.Herd.Held && slices.ContainsFunc(s.Herd.Freed.Without(s.Tree()), herd.Process.Watched)
 }
 
 func (s *simulation) endWithin(d time.Duration) {
@@ -98,10 +100,10 @@ func (s *simulation) choose() string {
 	switch n := s.random.IntN(100); {
 	case n < 35 && p.Runs() && !s.mustPause() && len(s.All) < 12 && !s.Herd.Stuck:
 		return fmt.Sprint("fork ", s.oneOf("1", fmt.Sprint(p.PID), fmt.Sprint(p.PID)), s.oneOf("", " setsid"), s.oneOf("", " untraceable"),
-			s.some("stubborn", "forks", s.oneOf("hidden", "barred", "watched", "relays")))
+			s.oneOf("", "", " nopipe"), s.some("stubborn", "forks", s.oneOf("hidden", "barred", "watched", "relays")))
 	case n < 35:
 	case n < 42 && p.Runs() && !s.mustPause():
-		return fmt.Sprint("exit ", p.PID)
+		return fmt.Sprint("exit ", p.PID, s.oneOf("", " 1"))
 	case n < 46 && p.Runs() && !p.Hidden:
 		s.stoppedByUser[p.PID] = true
 		return fmt.Sprint("kill ", p.PID, " STOP")
@@ -121,7 +123,7 @@ func (s *simulation) choose() string {
 	case n > 94 && !s.Herd.Held:
 		return s.oneOf("pin", "pin", "unpin")
 	case n < 76 && s.deadBy == 0:
-		s.outer = !s.outer
+		s.outer, s.hadOuter = !s.outer, true
 		return map[bool]string{true: "outer begins", false: "outer ends"}[s.outer]
 	case n < 78:
 		s.endWithin(s.Herd.Grace)
@@ -144,6 +146,8 @@ func (s *simulation) choose() string {
 
 func (s *simulation) checkAction(a herd.Action) {
 	p := s.Find(a.Process.PID)
+	pauses := a.Verb != herd.Send || slices.Contains([]syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT, syscall.SIGCHLD}, a.Signal)
+	s.require(!s.isFreed(p) || pauses && s.hadOuter, "%s reaches a freed process", herdtest.Describe(a))
 	isRelay := p != nil && p.Relays
 	if isRelay && a.Verb == herd.Send {
 		s.require(a.Signal != syscall.SIGKILL || s.asked[p.PID] != 0, "%s comes before any request to stop", herdtest.Describe(a))
@@ -166,6 +170,11 @@ func (s *simulation) checkAction(a herd.Action) {
 	}
 }
 
+// isFreed reports whether the process is or descends from an orphan that the herd has once freed.
+func (s *simulation) isFreed(p *herdtest.Process) bool {
+	return p != nil && (s.freed[p.PID] || s.isFreed(s.Find(p.Parent)))
+}
+
 // isOfDaemon reports whether the process belongs to an orphan with a session of its own.
 func (s *simulation) isOfDaemon(p *herdtest.Process) bool {
 	return p != nil && (s.detached[p.Session] || s.isOfDaemon(s.Find(p.Parent)))
@@ -173,9 +182,17 @@ func (s *simulation) isOfDaemon(p *herdtest.Process) bool {
 
 func (s *simulation) checkProcesses() {
 	tree, over := s.Tree(), s.Herd.Over()
+	s.hadOuter = s.outer || s.hadOuter && s.Herd.Held
 	pinned := slices.ContainsFunc(tree, herd.Process.Pins)
 	for _, p := range s.All {
 		s.detached[p.Session] = s.detached[p.Session] || p.Parent == herdtest.Reaper && p.Session != herdtest.Reaper
+		s.freed[p.PID] = s.freed[p.PID] || p.Parent == herdtest.Reaper && s.Herd.Freed.Has(p.PID, p.Session)
+		isWork := p.Session == herdtest.Reaper && (!p.NoPipe || s.Herd.Status != 0)
+		if s.isFreed(p) {
+			s.require(!isWork, "the work %d is freed", p.PID)
+			s.require(over || !s.outer || s.deadBy != 0 || pinned || !p.Runs(), "%d runs during the pause of an outer job", p.PID)
+			continue
+		}
 		withinReach := slices.Contains(tree, p.Process) && !p.Barred
 		s.wasHidden[p.PID] = s.wasHidden[p.PID] || !withinReach
 		s.require(withinReach || pinned, "%d is out of reach, and nothing pins the job", p.PID)
@@ -183,7 +200,7 @@ func (s *simulation) checkProcesses() {
 		case over:
 			s.require(!s.Herd.WaitAll && (s.deadBy == 0 || !withinReach && s.isOfDaemon(p)), "the job is over, and %d is left", p.PID)
 			s.require(!s.cutShort || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the worker %d is left", p.PID)
-			s.require(!s.Herd.WaitSession || s.Herd.Rest == herd.LeaveRest || p.Session != herdtest.Reaper, "the job is over, and the work %d is left", p.PID)
+			s.require(!s.Herd.WaitSession || !isWork, "the job is over, and the work %d is left", p.PID)
 			s.require(!p.Seized, "the job is over, and %d is seized", p.PID)
 		case !withinReach:
 		case s.asked[p.PID] != 0 && (s.deadBy == 0 || s.Clock <= max(s.deadBy+s.Herd.Grace, s.asked[p.PID])+herd.RelayTime+herd.AlarmTime):

@@ -1,8 +1,10 @@
 package waitnews
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/client"
@@ -14,15 +16,16 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file warns of a wait that may never end: behind a silent host, a stuck hold, or a drain.
+// This file warns of a wait that may never end: behind a silent host, a stuck hold, left work, or a drain.
 
 // stuckEvery is the time between two looks at the server's news. If the news is overdue, the server must be
 // asked. Later waiters then look less often, so that a long queue causes little load.
 const stuckEvery = 3 * time.Second
 
-// watchHolders prints one line if the wait is behind a silent host, or a hold that may never end. An unwatched hold is
-// usual on hosts without a node, so it counts only if the user sees explanations of waits.
+// watchHolders prints one line if the wait is behind a silent host, left work, or a hold that may never end. An unwatched
+// hold is usual on hosts without a node, so it counts only if the user sees explanations of waits.
 func (s Reporter) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
+	toldOfWork := false
 	for pause := stuckEvery; ctxtime.Sleep(ctx, pause) == nil; {
 		if !l.InQueue() {
 			continue
@@ -44,6 +47,11 @@ func (s Reporter) watchHolders(ctx context.Context, l *client.Locker, explains b
 		case explain.Silent(*h) || h.Stranded:
 			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
 			return
+		case isLeftWork(*h):
+			if !toldOfWork {
+				outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
+			}
+			toldOfWork = true
 		case explains:
 			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
 			explains = false
@@ -71,24 +79,39 @@ func drainText(drain api.Pause) string {
 }
 
 // ReportStuck explains why the command has not run, if a hold that may never end is in its way. It
-// ignores --quiet, because a schedule would otherwise stop for good without a word.
-func (s Reporter) ReportStuck(ctx context.Context, l *client.Locker) {
-	if h, _, _ := s.stuckHolder(ctx, l); h != nil && explain.Stuck(*h) {
+// ignores --quiet, because a schedule would otherwise stop for good without a word. If the lock is busy,
+// it also names left work that is too young for the alarm, because the job that has left it prints nothing.
+func (s Reporter) ReportStuck(ctx context.Context, l *client.Locker, busy bool) {
+	h, _, _ := s.stuckHolder(ctx, l)
+	if h != nil && (explain.Stuck(*h) || busy && !s.Quiet && isLeftWork(*h)) {
 		fmt.Fprintln(outlet.Stderr(), "lockersh: not run:", stuckText(h)+waitAdvice(h))
 	}
 }
 
+// isLeftWork reports whether only the processes of an ended command keep a hold, and nobody has asked them to end.
+func isLeftWork(h api.Hold) bool {
+	return h.KeptFor == api.KeptForCutShort && h.Ending == nil && !h.Stranded && !explain.Silent(h)
+}
+
 func stuckText(h *api.Hold) string {
+	if isLeftWork(*h) {
+		return fmt.Sprintf("%s is held by %s, whose command on %s has ended, but the lock is kept by %s; end that work, or run %s; start a server with setsid, so that it keeps no lock",
+			explain.Name(h.Lock), explain.Name(h.Owner), explain.Name(h.Host), explain.Name(h.KeptBy), explain.BreakCommand(h.Fence, h.Lock))
+	}
 	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
 }
 
-// mostStuck returns a hold that may never end, or else one whose host is silent, or nil.
-func mostStuck(holds []client.HoldInfo) (stuck *api.Hold) {
+// mostStuck returns a hold that may never end, or else one whose host is silent, or else one of left work, or nil.
+func mostStuck(holds []client.HoldInfo) *api.Hold {
+	var stuck, left *api.Hold
 	for _, h := range holds {
 		h.Lock, h.Owner = transport.ToUTF8(h.Lock), transport.ToUTF8(h.Owner)
 		stuck = moreStuck(stuck, api.Hold(h))
+		if left == nil && isLeftWork(api.Hold(h)) {
+			left = new(api.Hold(h))
+		}
 	}
-	return stuck
+	return cmp.Or(stuck, left)
 }
 
 func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
@@ -111,6 +134,7 @@ func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
 func (s Reporter) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
 	defer cancel()
+	var left *api.Hold
 	for _, name := range s.Locks {
 		why, err := l.Why(ctx, name)
 		if err != nil {
@@ -119,6 +143,10 @@ func (s Reporter) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api
 		for _, h := range why.Holders {
 			stuck = moreStuck(stuck, h.Hold)
 		}
+		commandRuns := slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return !isLeftWork(h.Hold) })
+		if left == nil && len(why.Holders) > 0 && !commandRuns {
+			left = &why.Holders[0].Hold
+		}
 		place = why.Queue
 		for _, w := range why.Waiters {
 			if transport.FromUTF8(w.Owner) == l.User() {
@@ -126,5 +154,5 @@ func (s Reporter) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api
 			}
 		}
 	}
-	return stuck, place, nil
+	return cmp.Or(stuck, left), place, nil
 }

@@ -32,6 +32,8 @@ type Process struct {
 	Shepherd, Conmon, Attached bool // see herd.Child
 	Removes, Idle, Stoppable   bool // see herd.Child
 	Busy                       bool // it is in a system call, so it neither stops nor can be released
+	NoPipe                     bool // it has closed the work pipe, or its parent had
+	Secret                     bool // the host does not show its descriptors
 	ForksOnStop                bool // it forks just before it is seized
 
 	Seized, Stopped bool
@@ -86,6 +88,9 @@ func (h *Host) Fork(parent int, p Process, setsid bool) {
 		p.Session = p.PID
 	} else if parent != Reaper {
 		p.Session = h.Find(parent).Session
+	}
+	if parent != Reaper && h.Find(parent).NoPipe {
+		p.NoPipe = true
 	}
 	if p.Observed {
 		p.Watcher, p.Untraceable = parent, true
@@ -222,6 +227,17 @@ func (h *Host) PinConfirmed() bool { return h.Confirmed }
 func (h *Host) Relays(pid int) bool {
 	p := h.Find(pid)
 	return p != nil && p.Relays
+}
+
+func (h *Host) MayHoldPipe(pid int) bool {
+	if !slices.ContainsFunc(h.All, func(p *Process) bool { return !p.NoPipe }) {
+		return false
+	}
+	family := make(map[int]bool)
+	return slices.ContainsFunc(h.All, func(p *Process) bool {
+		family[p.PID] = p.PID == pid || family[p.Parent]
+		return family[p.PID] && (!p.NoPipe || p.Secret || p.Barred || p.Hidden)
+	})
 }
 
 func (h *Host) Adopted() []herd.Child { return h.Children() }

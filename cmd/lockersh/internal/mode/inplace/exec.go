@@ -49,8 +49,12 @@ func Hold(s *call.Call) (code int, err error) {
 	}
 	signals := job.Notify()
 	id := call.NewID()
+	var pipe *job.WorkPipe
+	if s.Command.WaitSession {
+		pipe = job.NewWorkPipe()
+	}
 	// Start the keeper now. If it cannot start, lockersh fails before it waits for the lock.
-	keeper, err := job.Detach(KeeperName)
+	keeper, err := pipe.Detach(KeeperName)
 	if errors.Is(err, syscall.EAGAIN) {
 		return exitcode.NoTasks, exitcode.ErrNoTasks
 	}
@@ -69,7 +73,7 @@ func Hold(s *call.Call) (code int, err error) {
 		return f.Status, f.Err
 	}
 	// From here on, we return only if the command cannot run.
-	code, err = executeUnder(l, s, signals, keeper, id, mount)
+	code, err = executeUnder(l, s, signals, keeper, pipe, id, mount)
 	if errors.As(err, new(exitcode.Signalled)) { // release first, because exitcode.Failed may not return after SIGINT
 		s.Outcome.GiveBack(l, 0)
 		return code, err
@@ -83,7 +87,7 @@ func Hold(s *call.Call) (code int, err error) {
 
 // executeUnder executes the command in this process, which holds the lock. It returns only if the
 // command cannot be executed. The caller must then release the lock.
-func executeUnder(l *client.Locker, s *call.Call, signals chan os.Signal, keeper *os.File, id, mount string) (code int, err error) {
+func executeUnder(l *client.Locker, s *call.Call, signals chan os.Signal, keeper *os.File, pipe *job.WorkPipe, id, mount string) (code int, err error) {
 	if err := call.WriteFence(s.Opt.FenceFD, s.JobFence(l.Fence())); err != nil {
 		return exitcode.Internal, err
 	}
@@ -96,7 +100,7 @@ func executeUnder(l *client.Locker, s *call.Call, signals chan os.Signal, keeper
 		return lost.Status, lost.Err
 	}
 	if err == nil {
-		err = handOver(keeper, s, l, id, anchor.File)
+		err = handOver(keeper, s, l, id, anchor.File, pipe != nil)
 	}
 	if err != nil && !threads.Room(keeperTasks) {
 		return exitcode.NoTasks, exitcode.ErrNoTasks
@@ -111,7 +115,7 @@ func executeUnder(l *client.Locker, s *call.Call, signals chan os.Signal, keeper
 		return 0, exitcode.Signalled(sig.(syscall.Signal))
 	default:
 	}
-	err = job.Replace(s.Command.Argv, s.Environment(l, id, os.Getpid()), anchor.File)
+	pipe.Lend(func() { err = job.Replace(s.Command.Argv, s.Environment(l, id, os.Getpid()), anchor.File) })
 	return job.StartCode(err), err
 }
 
@@ -151,9 +155,9 @@ func readKeeperPID(keeper *os.File) (int, error) {
 // when the keeper releases it, or when the keeper and the command have both ended. handOver returns
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
-func handOver(keeper *os.File, s *call.Call, l *client.Locker, id string, anchor *os.File) error {
+func handOver(keeper *os.File, s *call.Call, l *client.Locker, id string, anchor *os.File, hasPipe bool) error {
 	w := heir.Describe(s, l, os.Getpid())
-	w.ID, w.Named = id, s.IsNamed()
+	w.ID, w.Named, w.HasPipe = id, s.IsNamed(), hasPipe
 	if err := job.Send(keeper, w.Encode(), anchor); err != nil {
 		return fmt.Errorf("cannot hand the lock over to the keeper process: %w", err)
 	}
@@ -189,6 +193,14 @@ func KeeperMain(socket string) int {
 	}
 	exit := pidfd.WatchExit(w.PID)
 	defer exit.Close()
+	var pipe *job.WorkPipe
+	if w.HasPipe {
+		pipe = job.DetachedWorkPipe()
+	}
+	command.UseWorkPipe(pipe, func() bool {
+		status, known := exit.Status(work.ExitPatience)
+		return known && status == 0
+	})
 	job.Acknowledge(fd)
 	l, err := w.Open().Adopt(context.Background())
 	if err != nil {
