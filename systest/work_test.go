@@ -117,10 +117,10 @@ func TestLeftWorkIsNamedAndReachesTheAlarm(t *testing.T) {
 	}
 	d.expect(0, `lockersh: the command has ended, but the lock verbose lasts until the end of sh \(\d+\)[^\n]* setsid, or give --no-wait-all\n`,
 		"lockersh --verbose --lock verbose 'sh worker verbose >/dev/null 2>&1 &' 2>&1; touch verbose.go")
-	const reason = `succeeds is held by .* has ended, but the lock is kept by sh \(\d+\)`
-	d.expect(0, "^lockersh: not run: "+reason, "! lockersh -n --lock succeeds true 2>&1")
-	d.shell().run(awaitFunction+`lockersh --lock succeeds true 2>mail & waiter=$!
-		await test -s mail; cat mail; kill $waiter; wait $waiter || true`).expect(0, "^lockersh: waiting: "+reason)
+	const reason = ` is held by .* has ended, but the lock is kept by sh \(\d+\)`
+	d.expect(0, "^lockersh: not run: succeeds"+reason, "! lockersh -n --lock succeeds true 2>&1")
+	d.shell().run(awaitFunction+`lockersh --lock late 'sh worker late >/dev/null 2>&1 &'; lockersh --lock late true 2>mail & waiter=$!
+		await test -s mail; : >late.go; wait $waiter; cat mail`).expect(0, "^lockersh: waiting: late"+reason)
 	d.expect(0, "^$", "lockersh --exec --lock exec 'sh worker exec >/dev/null 2>&1 &'")
 	d.expect(0, "^$", `lockersh --lock free --no-wait-all 'sh worker free >/dev/null 2>&1 &'
 		lockersh --lock free 'setsid sh worker free >/dev/null 2>&1 &' 2>/dev/null; lockersh --quiet --lock free true`)

@@ -131,7 +131,7 @@ lockersh --lock $1 true
 want "$(state smoke) $(docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' smoke)" "running always"`},
 
 		{"stays", `
-lockersh --docker --lock $1 "$run --name stays job sh /w/work stays & until [ -e stays ]; do sleep 0.05; done" 2>log &
+lockersh --verbose --docker --lock $1 "$run --name stays job sh /w/work stays & until [ -e stays ]; do sleep 0.05; done" >log 2>&1 &
 await grep 'lasts until the end of container stays' log
 touch stays.end
 wait $!`},

@@ -118,7 +118,7 @@ func findOuterPipes(all table, members []process, earlier []*outerPipe) (found [
 			if u := used[end]; u != nil && !isLockersh(pid) && !isLockersh(p.parent) {
 				u.sharers = append(u.sharers, pid)
 			}
-			if u := used[end.opposite()]; u != nil {
+			if u := used[end.opposite()]; u != nil && (!u.write || !watchesWork(pid)) {
 				u.peers = append(u.peers, pid)
 			}
 		}
@@ -143,6 +143,12 @@ func findOuterPipes(all table, members []process, earlier []*outerPipe) (found [
 func isLockersh(pid int) bool {
 	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	return strings.HasPrefix(filepath.Base(program), "lockersh")
+}
+
+// watchesWork reports whether a process may have the read end of a job's work pipe, which carries no data: see
+// job.WorkPipe. Such a process reads no other pipe from the job.
+func watchesWork(pid int) bool {
+	return slices.Contains([]string{procfs.ShepherdName, procfs.RunnerName, procfs.KeeperName}, procfs.Of(pid).Argv0())
 }
 
 // carriesData guesses whether the job needs a pipe that is not one of its standard streams.

@@ -22,7 +22,7 @@ func (j Job) rest() restOfJob {
 		return restOfJob{fact.KeptCutShort, names}
 	case succeeded && goesOn:
 		return restOfJob{fact.KeptIntended, names}
-	case ended && terms.WaitSession && len(processes) > 0: // nobody has asked for this work, so it must reach the alarm too
+	case ended && terms.WaitSession: // nobody has asked for this work, so it must reach the alarm too
 		return restOfJob{fact.KeptCutShort, names}
 	}
 	return restOfJob{fact.KeptLeftovers, names}

@@ -21,6 +21,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/transport"
@@ -30,7 +31,7 @@ import (
 
 // KeeperName is the process name of the keeper. With --exec, the command replaces lockersh, so the
 // keeper does the rest: it releases the lock after the command, or ends the command if the lock is lost.
-const KeeperName = "lockersh-keeper"
+const KeeperName = procfs.KeeperName
 
 // keeperTasks is about how many tasks a keeper and its launcher have together. If a keeper has
 // ended early and there is less room than this, the limit of tasks counts as the cause.
