@@ -112,7 +112,8 @@ func (k *descendantFinder) findOnce() (found []process) {
 	known := make(map[int]uint64)
 	var add func(p bsdproc.Process, unsure bool)
 	add = func(p bsdproc.Process, unsure bool) {
-		if seen[p.PID] || p.Ended || len(k.freed) > 0 && k.freed.Has(p.PID, sessionOf(p.PID)) {
+		isFreed := len(k.freed) > 0 && k.freed.Has(p.PID, sessionOf(p.PID))
+		if seen[p.PID] || p.Ended || isFreed {
 			return
 		}
 		seen[p.PID] = true
