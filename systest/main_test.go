@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 		TestAgentServesClients, TestWaiterSurvivesTheLeadersDeath, TestQueueKeepsItsOrderWhenTheLeaderDies,
 		TestSingleServerKeepsItsHoldsOverARestart, TestBackupRestoresToTheSameDigest, TestLocalLocksOutliveTheirServer,
 		TestTranscriptsInDocsMatchARealNode, TestEveryVerbHasATranscriptInDocs, TestExamplesInDocsPrintWhatTheyShow,
-		TestPageAndTestHaveTheSameCells,
+		TestPageAndTestHaveTheSameCells, TestManualListsTheDifferencesFromFlock,
 	)
 	run := func(dir string) int {
 		lockerd, lockersh, lockctl = filepath.Join(dir, "lockerd"), filepath.Join(dir, "lockersh"), filepath.Join(dir, "lockctl")
