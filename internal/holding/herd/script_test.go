@@ -268,6 +268,37 @@ func TestWorkThatForksAndExitsDuringALookKeepsTheLock(t *testing.T) {
 	}
 }
 
+func TestEndedProcessFreesNoWorkerOfItsSession(t *testing.T) {
+	for _, c := range []struct {
+		lines  []string
+		misses bool
+	}{
+		{[]string{"fork 2 setsid", "fork 3", "exit 2 1 unnoticed", "exit 3 1 unnoticed"}, false},
+		{[]string{"fork 2 setsid", "fork 3", "exit 3", "fork 4", "exit 2 1 unnoticed", "exit 4 0 unnoticed"}, true},
+	} {
+		h := newHost(herd.Terms{Rest: herd.AwaitRest, WaitSession: true}, herdtest.Process{}, func(herd.Action) {})
+		for _, line := range c.lines {
+			h.play(t, strings.Fields(line))
+		}
+		reaped := h.Zombies[0].Reaped
+		h.Zombies = h.Zombies[1:]
+		h.Herd.Step(reaped, onlyZombiesAdopted{h, c.misses})
+		if h.Herd.Over() {
+			t.Errorf("%q: the job is over, although a worker below su is left", c.lines)
+		}
+	}
+}
+
+// onlyZombiesAdopted can miss the living orphans in Adopted, as if their parents ended just after that list.
+type onlyZombiesAdopted struct {
+	host
+	misses bool
+}
+
+func (h onlyZombiesAdopted) Adopted() []herd.Child {
+	return slices.DeleteFunc(h.host.Adopted(), func(c herd.Child) bool { return h.misses && h.Find(c.PID) != nil })
+}
+
 func TestOnlyLooseMembersSlowTheChecks(t *testing.T) {
 	const members = 300
 	for untraceable, want := range map[bool]time.Duration{false: herd.CheckInterval, true: members * herd.TimePerLoose} {
