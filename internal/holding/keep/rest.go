@@ -9,12 +9,13 @@ type restOfJob struct {
 }
 
 func (j Job) rest() restOfJob {
-	containers, terms := j.AskRelay().Running, j.terms.get()
-	processes := j.Processes.Running()
-	names := ListNames(append(containers, processes...))
+	containers, terms := j.AskRelay().Containers, j.terms.get()
+	names := ListNames(append(containers.Running, j.Processes.Running()...))
 	status, ended, cutShort := j.Processes.CommandEnd()
 	succeeded := ended && (status == 0 || terms.Success.Has(status))
-	goesOn := terms.WaitAll || len(containers) > 0 && !terms.AnyEnd
+	isLeftWork := terms.WaitSession && containers.Trouble == "" // in trouble, a container may have ended long ago
+	containersGoOn := len(containers.Running) > 0 && !terms.AnyEnd && !isLeftWork
+	goesOn := terms.WaitAll || containersGoOn
 	switch {
 	case names == "":
 		return restOfJob{}

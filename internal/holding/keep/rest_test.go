@@ -44,3 +44,19 @@ func TestWorkThatWasLeftUnaskedReachesTheAlarm(t *testing.T) {
 		}
 	}
 }
+
+// leftContainer is the relay of a job whose container still runs.
+type leftContainer struct{ Containers }
+
+func (leftContainer) Order(Order) (holder.RelayReport, error) {
+	return holder.RelayReport{Containers: holder.Containers{Running: []string{"container db"}}}, nil
+}
+
+func TestContainerThatWasLeftUnaskedReachesTheAlarm(t *testing.T) {
+	for want, terms := range map[fact.Kept]holder.Terms{fact.KeptCutShort: {WaitSession: true}, fact.KeptIntended: {WaitAll: true}} {
+		got := Job{Processes: endedCommand{}, Containers: leftContainer{}, terms: newPresentTerms(terms)}.rest().kind
+		if got != want {
+			t.Errorf("the hold is kept for %q, want %q", got, want)
+		}
+	}
+}
