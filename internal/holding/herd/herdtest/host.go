@@ -236,7 +236,8 @@ func (h *Host) MayHoldPipe(pid int) bool {
 	family := make(map[int]bool)
 	return slices.ContainsFunc(h.All, func(p *Process) bool {
 		family[p.PID] = p.PID == pid || family[p.Parent]
-		return family[p.PID] && (!p.NoPipe || p.Secret || p.Barred || p.Hidden)
+		isUnreadable := p.Secret || p.Barred || p.Hidden
+		return family[p.PID] && (!p.NoPipe || isUnreadable)
 	})
 }
 
