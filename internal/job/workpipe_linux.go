@@ -2,8 +2,14 @@ package job
 
 import "golang.org/x/sys/unix"
 
-// firstOwnFD is the lowest descriptor that shell scripts cannot count on for themselves (POSIX.1-2024, 2.7).
-const firstOwnFD = 10
+// The work pipe gets the highest free number in this range, or else the next free one above it.
+const (
+	// firstOwnFD is the lowest descriptor that shell scripts cannot count on for themselves (POSIX.1-2024, 2.7).
+	firstOwnFD = 10
+	// lastClosedFD is the highest descriptor that Node always keeps from its children, as it does with that of
+	// flock (libuv's uv_disable_stdio_inheritance).
+	lastClosedFD = 15
+)
 
 // NewWorkPipe returns nil if the limit on open files leaves no room for it.
 func NewWorkPipe() *WorkPipe {
@@ -13,11 +19,15 @@ func NewWorkPipe() *WorkPipe {
 		return nil
 	}
 	defer unix.Close(ends[1])
-	for _, from := range []int{firstInherited, firstInherited / 2, firstOwnFD} {
-		high, err := unix.FcntlInt(uintptr(ends[1]), unix.F_DUPFD_CLOEXEC, from)
-		if err == nil {
-			return &WorkPipe{reader: ends[0], number: high}
+	for from := lastClosedFD; from >= firstOwnFD; from-- {
+		number, err := unix.FcntlInt(uintptr(ends[1]), unix.F_DUPFD_CLOEXEC, from)
+		if err != nil {
+			continue
 		}
+		if number <= lastClosedFD || from == firstOwnFD {
+			return &WorkPipe{reader: ends[0], number: number}
+		}
+		_ = unix.Close(number)
 	}
 	_ = unix.Close(ends[0])
 	return nil
