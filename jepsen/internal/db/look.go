@@ -112,6 +112,9 @@ func (n *Node) request(ctx context.Context, method, path string, body, into any)
 }
 
 func (n *Node) requestAt(ctx context.Context, at endpoint, limit time.Duration, method, path string, body, into any) error {
+	if at.client == nil { // the tests of faults have hosts that run no lockerd
+		return fmt.Errorf("%s has no HTTP API", n.Name)
+	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var in io.Reader
