@@ -122,6 +122,8 @@ const undrawnFlags = "" +
 	// These change only messages, statuses, names or the way to the servers.
 	"success-status status log-direct reason local verbose quiet name busy-status on-lost on-lost-run fence-fd print-env " +
 	"dhost port path connect-delay nonblock wait conflict-exit-code exclusive command locklist json ignore-defaults debug help version " +
+	// This is flock's name for --no-wait-all.
+	"close " +
 	// The seed sets these times for all jobs.
 	"grace notice min-run " +
 	// Each job with --for calls this.
