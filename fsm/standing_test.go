@@ -36,6 +36,7 @@ var traits = map[string]func(h *schema.Hold, host *schema.Host){
 	"renewed":     func(h *schema.Hold, _ *schema.Host) { h.Renewed = afterAll },
 	"tied":        func(h *schema.Hold, _ *schema.Host) { h.Detail.Tied = true },
 	"hung-up":     func(h *schema.Hold, _ *schema.Host) { setReturnBy(h, 2*afterAll) },
+	"wary":        func(h *schema.Hold, _ *schema.Host) { h.Ending.Wary = true },
 	"outlived":    func(h *schema.Hold, _ *schema.Host) { h.Ending.Wary, h.Ending.Outlived = true, true },
 	"orphaned":    func(h *schema.Hold, _ *schema.Host) { h.SetOrphaned(new(schema.Millis(0))) },
 	"unsure":      func(h *schema.Hold, _ *schema.Host) { setUnsure(h, "cannot tell") },
@@ -113,6 +114,7 @@ var samples = []struct {
 
 	{"CauseBroken", schema.StandingEnding, schema.StandingLate},
 	{"CauseBroken HostSilent", schema.StandingEnding, schema.StandingLate},
+	{"CauseBroken wary HostSilent", schema.StandingSilent, schema.StandingLate},
 	{"CauseBroken outlived", schema.StandingWatched, schema.StandingLate},
 	{"CauseBroken outlived HostSilent", schema.StandingSilent, schema.StandingLate},
 	{"CauseBroken awaited guest", schema.StandingWatched, schema.StandingLate},

@@ -58,7 +58,7 @@ func (t *twin) dueHolds() {
 			t.giveNotice(first, cause, "")
 		case cause == schema.CauseProcessGone:
 			t.holderGone(first)
-		case cause == schema.CauseNone && first.Ending.Wary && !first.Ending.Outlived && twinSees(first):
+		case cause == schema.CauseNone && first.Ending.Wary && !first.Ending.Outlived && t.spares(first):
 			t.hold(first.Fence).Ending = &schema.Ending{Cause: schema.CauseBroken, By: first.Ending.By, At: first.Ending.At, Wary: true, Outlived: true}
 		default:
 			t.drop(first, cause, "")
@@ -72,10 +72,26 @@ func twinSees(h schema.Hold) bool {
 	return h.NeedsWatcher() && hasProcess && h.Suspended == nil && !h.IsReserved() && !h.Stranded() && h.Unsure() == ""
 }
 
+// spares reports whether a wary break leaves the lock to the holder after its notice.
+func (t *twin) spares(h schema.Hold) bool {
+	if t.format < 16 {
+		return twinSees(h)
+	}
+	return h.Suspended == nil && !h.IsReserved() && (h.Failover == 0 || h.Pin.Pinned)
+}
+
+// refusesWary reports whether a wary break of the hold is refused.
+func (t *twin) refusesWary(h schema.Hold) bool {
+	if t.format < 16 {
+		return h.Notice == 0 && twinSees(h)
+	}
+	return h.Suspended == nil && !h.IsReserved() && (h.Notice == 0 || h.Stranded())
+}
+
 func (t *twin) noticeBreak(h schema.Hold, by string, wary bool) {
 	switch e := h.Ending; {
 	case e == nil:
-	case e.Outlived && !wary, e.Outlived && !twinSees(h):
+	case e.Outlived && !wary, e.Outlived && !t.spares(h):
 		h.Ending = nil
 	case e.Wary && !wary:
 		t.hold(h.Fence).Ending = &schema.Ending{Cause: e.Cause, By: e.By, At: e.At}

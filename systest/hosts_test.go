@@ -170,9 +170,10 @@ func TestBreakAsksAndChoosesByHost(t *testing.T) {
 	}
 	s.now("lockctl break --host h4 lic", "no such hold.*exit 1")
 	s.now("lockctl break --host '' lic", "exit 64")
-	s.now("lockctl break --host h1", "^Broken: lic, held by h1\nexit 0")
+	s.now("lockctl break --host h1", "stays held.*--now.*exit 1")
+	s.now("lockctl break --now --host h1", "^Broken: lic, held by h1\nexit 0")
 	s.now("echo | script -qec 'lockctl break lic' /dev/null", "h2.*h3.*these 2 holds.*nothing was broken.*exit 1")
-	s.now("echo y | script -qec 'lockctl break lic' /dev/null", "held by h2 h3.*exit 0")
+	s.now("echo y | script -qec 'lockctl break --now lic' /dev/null", "held by h2 h3.*exit 0")
 }
 
 // The second connection takes the hold's notices over, and a third one releases the hold.

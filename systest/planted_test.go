@@ -89,7 +89,7 @@ func survivesMistakeOfEncoder(t *testing.T, programs string) {
 	v.awaitCheck(v.node, "snapshot", 2)
 	v.expect(0, "^"+good+"$", snapshots)
 
-	v.expect(0, "", "lockctl break misencoded")
+	v.expect(0, "", "lockctl break --now misencoded")
 	v.fillLog("after")
 	v.awaitCheck(v.node, "snapshot", 0)
 	v.awaitOutput("Table +80 holds", inspect)

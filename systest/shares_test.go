@@ -132,7 +132,7 @@ func TestUserWhoFloodsEachTableStopsNobodyElse(t *testing.T) {
 		must(t, leak.send("choice all\nlocks %s\nLOCK\n", longNames("leak/", i)))
 		return must1(leak.status(grantTime))(t).fault
 	})
-	d.expect(0, "^$", admin+" break --user ann >/dev/null")
+	d.expect(0, "^$", admin+" break --now --user ann >/dev/null")
 	d.expect(0, "(?s)busy.*root", "lockctl locks busy")
 	d.expect(0, "ran", "lockersh --lock again echo ran")
 }

@@ -36,7 +36,7 @@ func TestAKillDuringAnOutageLeavesTheLockToTheChild(t *testing.T) {
 			if err == nil {
 				t.Fatalf("a job has run beside the child of the %s program", language)
 			}
-			const why = `lockctl why "$1" | tee /dev/stderr | grep -q 'a child of it may still work.*lockctl break --fence'`
+			const why = `lockctl why "$1" | tee /dev/stderr | grep -q 'a child of it may still work.*lockctl break --now --fence'`
 			return f.host.Run(testhost.AsUser(t.Context(), why, language))
 		})
 	}

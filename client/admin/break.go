@@ -18,8 +18,8 @@ import (
 // such as lockersh first gets time to end its job. Break waits until all broken holds have ended,
 // which may take longer than Options.Timeout.
 //
-// No lock moves while a node sees its holder alive. The error is [ErrStillHeld] if such a holder outlives its
-// time, and [ErrRefused] if it has asked for none.
+// No lock moves while its holder may still work. The error is [ErrStillHeld] if such a holder outlives its
+// time, and [ErrRefused] if it has asked for none, or has left a container behind.
 func (c *Client) Break(ctx context.Context, r api.BreakRequest) (api.BreakAnswer, error) {
 	a, err := c.breakAndWait(ctx, r)
 	if err != nil || len(a.Ending) == 0 {

@@ -14,7 +14,7 @@ func TestBreakWarnsThatWaitingEndsNoSilentJob(t *testing.T) {
 	}{{api.Hold{}, true}, {api.Hold{Failover: 20_000, Pinned: true}, true}, {api.Hold{Failover: 20_000}, false}} {
 		c.hold.Doubt, c.hold.Ending = &api.Doubt{State: api.HostSilent}, &api.Ending{Left: 10_000}
 		got := nowHint(c.hold)
-		if strings.Contains(got, "beside the next holder") != c.warns {
+		if strings.Contains(got, "waiting does not end its job") != c.warns {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

@@ -153,7 +153,7 @@ func (h *heldLock) release(p *program) {
 	case h.options.Autounlock:
 		fmt.Fprintf(p.errs, "lockctl: cannot release the lock: %v; the cluster will release it when it learns of the end of this process\n", err)
 	default:
-		fmt.Fprintf(p.errs, "lockctl: cannot release the lock: %v; it may stay held: run %s\n", err, explain.BreakCommand(fence, transport.ToUTF8(h.options.Locks[0])))
+		fmt.Fprintf(p.errs, "lockctl: cannot release the lock: %v; it may stay held: run %s\n", err, explain.BreakNowCommand(fence, transport.ToUTF8(h.options.Locks[0])))
 	}
 	_ = h.locker.Close()
 	h.locker = nil

@@ -60,7 +60,7 @@ func TestNewHoldOfALostLockIsReleased(t *testing.T) {
 		want     string
 	}{
 		{"second try", 1, ""},
-		{"never", 1 << 30, "the disk is full; it may stay held: run lockctl break --fence 2 backup\n"},
+		{"never", 1 << 30, "the disk is full; it may stay held: run lockctl break --now --fence 2 backup\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

@@ -125,7 +125,8 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	go run(t.Context(), []string{"--addr", web, "watch", "--lock", "a"}, out, io.Discard)
 	// lockctl watch does not say when it has connected. So break the lock again and again until
 	// the watch shows it.
-	ask("break a --by tester", 0, `Broken: a, held by alice`)
+	ask("break a --by tester", 1, `stays held.*alice.*--now`)
+	ask("break a --now --by tester", 0, `Broken: a, held by alice`)
 	until(bob, "locked 1")
 	deadline := time.Now().Add(20 * time.Second)
 	for !strings.Contains(out.String(), "broken by tester") {
@@ -133,7 +134,7 @@ func TestLockctlReadsARealNode(t *testing.T) {
 			t.Fatalf("lockctl watch printed %q after 20 s, want a broken lock", out)
 		}
 		until(request("carol"), "\n")
-		lockctl(t, web, "break a --by tester")
+		lockctl(t, web, "break a --now --by tester")
 	}
 	ask("break nobody-has-this", 1, `is not held`)
 }

@@ -162,7 +162,7 @@ type Withdraw struct{ Ask Ask }
 // of such a hold. Without Now, the whole Break is refused while a suspended hold is within the notice and the
 // failover time that it had, and its job is not known to have ended.
 //
-// With Wary, no lock moves while its holder is seen alive: see Wary breaks in the comment of package fsm.
+// With Wary, no lock moves while its holder may still work: see Wary breaks in the comment of package fsm.
 type Break struct {
 	Locks []string
 	By    string

@@ -201,11 +201,18 @@ func (h *Hold) SilenceLeft(now Millis) Millis {
 	if !h.Pin.Pinned {
 		consider(h.Renewed, h.Failover)
 	}
-	if h.Ending != nil {
+	switch {
+	case h.Ending == nil:
+	case h.Ending.Wary && !h.Pauses(): // the end of its notice is no evidence
+		consider(h.Ending.At, h.limitedTime())
+	default:
 		consider(h.Ending.At, h.EndingTime())
 	}
 	return end - min(end, now)
 }
+
+// Pauses reports whether the holder has promised to pause all its work when it has been silent for Failover.
+func (h *Hold) Pauses() bool { return h.Failover != 0 && !h.Pin.Pinned }
 
 // FormatUnsure is the first format with [Unsure].
 const FormatUnsure = 8

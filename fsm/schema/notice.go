@@ -245,7 +245,7 @@ type Ending struct {
 
 	// These fields need CauseBroken and format 15: see Wary breaks in the comment of package fsm.
 	Wary     bool `json:",omitempty"` // as in the [Break]
-	Outlived bool `json:",omitempty"` // the holder was seen alive when its time was over
+	Outlived bool `json:",omitempty"` // the holder could still work when its time was over
 }
 
 // EndingTime returns how long an ending hold may last after Ending.At. That is its Notice, or longer

@@ -50,6 +50,6 @@ func stillHeld(holds []Hold) error {
 	if len(holds) > 1 {
 		others = fmt.Sprintf(" (%d holds stay in all: see lockctl locks)", len(holds))
 	}
-	return fmt.Errorf("%s stays held, because the job with fence %d on %s has not ended within its notice%s: end it there, or add --now to let the next job run beside it",
+	return fmt.Errorf("%s stays held, because nothing shows that the job with fence %d on %s has ended within its notice%s: end it there, or add --now, and the next job may then run beside it",
 		transport.ExcerptList(h.Locks), h.Survivor, transport.Excerpt(h.Host), others)
 }

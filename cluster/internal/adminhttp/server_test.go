@@ -214,7 +214,7 @@ func TestHTTPNamesInAnyEncoding(t *testing.T) {
 		if _, again := nodetest.Get(t, s.URL+"/v1/locks?lock="+url.QueryEscape(shown[0])); again != body {
 			t.Errorf("%q by its name in JSON: got %s, want %s", name, again, body)
 		}
-		r, err := http.Post(s.URL+"/v1/break", "application/json", strings.NewReader(`{"locks":`+string(all.Holds[0].Locks)+`,"by":"me"}`))
+		r, err := http.Post(s.URL+"/v1/break?now=1", "application/json", strings.NewReader(`{"locks":`+string(all.Holds[0].Locks)+`,"by":"me"}`))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -325,7 +325,7 @@ func TestHTTPBreak(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			n, s := fakeWeb(t)
-			r, err := http.NewRequest("POST", s.URL+"/v1/break", strings.NewReader(c.body))
+			r, err := http.NewRequest("POST", s.URL+"/v1/break?now=1", strings.NewReader(c.body))
 			if err != nil {
 				t.Fatal(err)
 			}

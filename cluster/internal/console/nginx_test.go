@@ -116,8 +116,8 @@ func TestBehindNginx(t *testing.T) {
 			if got := textOf(visit(t, root+"v1/break", "", request, 403)); !strings.Contains(got, "proxy") {
 				t.Errorf("the refusal does not name its cause: %s", got)
 			}
-			visit(t, root+"v1/break", s.Token(keys.Operator), request, 200)
-			visit(t, s.web.URL+"/v1/break", "", request, 200)
+			visit(t, root+"v1/break?now=1", s.Token(keys.Operator), request, 200)
+			visit(t, s.web.URL+"/v1/break?now=1", "", request, 200)
 		})
 	}
 }

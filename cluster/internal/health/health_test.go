@@ -103,7 +103,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"upgrade", api.Notice, "1.0.0 on n1; 1.0.0+0123456789ab on n2", func(f *Facts) { f.Members[1].Version = "1.0.0+0123456789ab" }},
 		{"refused", api.Warning, "too old: a, b / upgrade", func(f *Facts) { f.Refused = map[string]string{"b": TooOld, "a": TooOld} }},
 		{"refused", api.Notice, "comes from 192.0.2.7", func(f *Facts) { f.WrongKey = []string{"192.0.2.7"} }},
-		{"stuck", api.Warning, "run lockctl break --fence 7 /", holdThatIs(schema.StandingStranded, true)},
+		{"stuck", api.Warning, "run lockctl break --now --fence 7 /", holdThatIs(schema.StandingStranded, true)},
 		{"stuck", api.Warning, "lockctl restart", holdThatIs(schema.StandingSuspended, true)},
 		{"stuck", api.Warning, "its work has ended, and then run lockctl break --now --fence 7 /", holdThatIs(schema.StandingUnconfirmed, true)},
 		{"stuck", api.Notice, "was cut short", holdThatIs(schema.StandingCutShort, true)},

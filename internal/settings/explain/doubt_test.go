@@ -18,7 +18,7 @@ func TestSilentGuestDoesNotPromiseAFreeLock(t *testing.T) {
 
 func TestAStrandedHoldKeepsItsAdviceOnASilentHost(t *testing.T) {
 	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, Stranded: true, KeptBy: "container a", Pinned: true, Doubt: &api.Doubt{State: api.HostSilent}}
-	for _, want := range []string{"container a may still run", "lockctl forget c1", "docker stop", "lockctl break --fence 7 db"} {
+	for _, want := range []string{"container a may still run", "lockctl forget c1", "docker stop", "lockctl break --now --fence 7 db"} {
 		if got := Wait(h); !strings.Contains(got, want) {
 			t.Errorf("%q lacks %q", got, want)
 		}
@@ -29,7 +29,7 @@ func TestAStrandedHoldKeepsItsAdviceOnASilentHost(t *testing.T) {
 func TestAdviceNamesTheChildThatKeepsAHold(t *testing.T) {
 	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, KeptBy: KeptByChild, KeptFor: api.KeptForChild, Doubt: &api.Doubt{State: api.HostUnwatched}}
 	got := Doubt(h)
-	warning, _, hasCommand := strings.Cut(got, "lockctl break --fence 7 db")
+	warning, _, hasCommand := strings.Cut(got, "lockctl break --now --fence 7 db")
 	if !hasCommand || !strings.Contains(warning, "a child of it may still work on c1") {
 		t.Errorf("got %q, want a warning of the child, and then the command", got)
 	}

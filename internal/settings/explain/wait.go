@@ -30,8 +30,8 @@ func silentHold(h api.Hold) string {
 		moves = "; this hold gives way by itself"
 	}
 	switch {
-	case endsInTime(h) && !isLate(h):
-		return text + moves + within(h.Ending.Left)
+	case endsInTime(h) && !isLate(h) && !Stuck(h):
+		return text + moves + within(max(h.Ending.Left, h.Doubt.Left))
 	case Stuck(h) && Facts(h).Writes.KeepLock() && !h.RebootFrees: // a dead pod looks like a host that is down, but its kernel lives
 		if h.Pinned {
 			text += ", and the hold is " + pinText(h.PinnedBy)
@@ -45,7 +45,7 @@ func silentHold(h api.Hold) string {
 	case Stuck(h) && h.Pinned:
 		return text + ", and the hold is " + pinText(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
 	case Stuck(h) && keptFor(h) == api.KeptForChild: // the host may be up, and forget would free all its locks
-		return text + "; if it is down, " + forgetAdvice(h.Host) + "; if only the program and its children have ended, run " + BreakCommand(h.Fence, h.Lock)
+		return text + "; if it is down, " + forgetAdvice(h.Host) + "; if only the program and its children have ended, run " + breakNowCommand(h)
 	case Stuck(h):
 		return text + "; if it is down, " + forgetAdvice(h.Host)
 	case h.Overdue:

@@ -173,17 +173,22 @@ func (n *Node) Table(ctx context.Context) (Table, error) {
 	return t, err
 }
 
-// Break breaks one hold. ErrRefused means that the hold had already ended.
+// Break breaks one hold, and waits for its job. ErrRefused means that the hold had already ended, or that it stays.
 func (n *Node) Break(ctx context.Context, h Hold, by string) error {
 	return n.request(ctx, "POST", "/v1/break", map[string]any{"locks": h.Locks, "by": by, "fence": h.Fence}, nil)
 }
 
-// BreakAny breaks all holds of a lock, and returns their owners.
+// BreakNow ends one hold at once. ErrRefused means that the hold had already ended.
+func (n *Node) BreakNow(ctx context.Context, h Hold, by string) error {
+	return n.request(ctx, "POST", "/v1/break?now=1", map[string]any{"locks": h.Locks, "by": by, "fence": h.Fence}, nil)
+}
+
+// BreakAny ends all holds of a lock at once, and returns their owners.
 func (n *Node) BreakAny(ctx context.Context, lock, by string) ([]string, error) {
 	var answer struct {
 		Owners []string `json:"owners"`
 	}
-	err := n.request(ctx, "POST", "/v1/break", map[string]any{"locks": []string{lock}, "by": by}, &answer)
+	err := n.request(ctx, "POST", "/v1/break?now=1", map[string]any{"locks": []string{lock}, "by": by}, &answer)
 	return answer.Owners, err
 }
 

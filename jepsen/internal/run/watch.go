@@ -77,7 +77,7 @@ func (s *session) cleanTable(ctx context.Context, n *db.Node, t db.Table) (kept 
 		}
 		s.rec.Add(op)
 		op.Type = history.OK
-		if e := n.Break(ctx, h, "janitor"); errors.Is(e, db.ErrRefused) {
+		if e := n.BreakNow(ctx, h, "janitor"); errors.Is(e, db.ErrRefused) {
 			op.Type, op.Error = history.Fail, e.Error()
 		} else if e != nil {
 			op.Type, op.Error = history.Info, e.Error()

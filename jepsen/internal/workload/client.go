@@ -63,7 +63,7 @@ func (c *Client) options(locks []string) client.Options {
 	}
 	return client.Options{
 		Hosts: hosts, Locks: locks, User: c.user, HoldLimit: client.NoLimit, KeyFile: c.env.KeyFile,
-		KeepOnClose:  true, // this turns autounlock off, so a plain break ends the hold
+		KeepOnClose:  true, // this turns autounlock off, so the hold outlasts its client
 		ConnectTries: 1 << 20, ConnectDelay: retryDelay, ConnectTimeout: connectTimeout,
 	}
 }

@@ -29,7 +29,7 @@ start_new() {
 	replace) options+=(--replace) ;;
 	urgent) options+=(--priority 10) ;;
 	reservation) job "$cell.end" s1 / lockctl unreserve --ticket "@/common/home/$cell.ticket" ;;
-	break) on s1 lockctl break "$cell" >"$cell.end.out" 2>&1 & ;;
+	break) on s1 lockctl break --now "$cell" >"$cell.end.out" 2>&1 & ;;
 	forget) (sleep 30 && on s1 lockctl forget w1 --now) >"$cell.end.out" 2>&1 & ;;
 	esac
 	start_appender new w2 "${options[@]}"

@@ -19,7 +19,7 @@ why() { lockctl why $A | grep -q "$1"; }
 start() { setsid lockersh --lock $A "$@" 2>said & job=$!; await test -s pid; }
 noted() { await why 'includes a container'; }
 stays() { await why 'a container .* may still run'; lockersh --lock $A --try true 2>/dev/null; echo $?; }
-obey() { $(grep 'not released' said | grep -o 'lockctl break --fence [^;]*') >/dev/null; }
+obey() { $(grep 'not released' said | grep -o 'lockctl break --now --fence [^;]*') >/dev/null; }
 free() { lockersh --lock $A -q echo free; }
 told() { grep -c "$1" said; }
 `

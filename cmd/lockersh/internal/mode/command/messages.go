@@ -71,7 +71,7 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 	case holder.ContainersKeepLock:
 		trouble := ""
 		if t.Containers.Trouble != "" {
-			trouble = "; " + transport.Printable(t.Containers.Trouble) + "; repair that, or use " + breakCommand(l)
+			trouble = "; " + transport.Printable(t.Containers.Trouble) + "; repair that, or use " + breakNowCommand(l)
 		}
 		say("the lock %s lasts until the end of %s%s", names, keep.ListNames(t.Containers.Running), trouble)
 	case holder.WorkAbandoned:
@@ -80,7 +80,7 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 	case holder.LockStays:
 		c := j.Abandoned()
 		say("the job was cut short while %s ran a container, which may still run, so the lock %s is not released; stop the container, and then run %s; to have lockersh do that, %s",
-			c.Name, names, breakCommand(l), remedies[c.Kind])
+			c.Name, names, breakNowCommand(l), remedies[c.Kind])
 	case holder.WorkSurvives:
 		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.ForDriver().Running(), names)
 	case holder.DaemonSurvives:
@@ -136,6 +136,11 @@ func (s commandCall) reportPause(j *work.Job, paused bool) {
 		return
 	}
 	s.Notice("no contact with the cluster; the job is paused until it is known whether it still has the lock %s; TERM or Ctrl-C ends it", s.ShownNames())
+}
+
+// breakNowCommand returns the command that frees this job's lock without evidence of its end.
+func breakNowCommand(l *client.Locker) string {
+	return explain.BreakNowCommand(l.Fence(), transport.ToUTF8(l.LockName()))
 }
 
 // breakCommand returns the command that ends this job, and no other.
