@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,36 +51,7 @@ func (e *engine) dial() (*net.UnixConn, error) {
 	}
 }
 
-// details has the fields that we need of a container or an exec.
-type details struct {
-	ID, Name string
-	State    struct {
-		Running, Paused, Restarting bool
-		Status, StartedAt           string
-		Pid                         int
-	}
-	Config     struct{ StopSignal string }
-	HostConfig struct {
-		AutoRemove    bool
-		RestartPolicy struct{ Name string }
-	}
-
-	// Only an exec has these.
-	ContainerID string
-	Running     bool
-	ExitCode    *int
-	Pid         int
-}
-
-// runs reports whether the engine has a process for it, or will start one by itself. Podman's Running
-// can be false for a container that is paused, or that it is stopping.
-func (d *details) runs() bool {
-	return d.Running || d.State.Running || d.State.Paused || d.State.Restarting || d.State.Status == "stopping"
-}
-
-func (d *details) hasPolicy() bool { return cmp.Or(d.HostConfig.RestartPolicy.Name, "no") != "no" }
-
-func (e *engine) inspect(ctx context.Context, path string) (d details, err error) {
+func (e *engine) inspect(ctx context.Context, path string) (d docker.Details, err error) {
 	err = e.call(ctx, http.MethodGet, path+"/json", "", &d)
 	return d, err
 }

@@ -90,7 +90,7 @@ func (r *relay) followContainer(q *http.Request, object, verb string) (s stake, 
 	path := "/containers/" + d.ID
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	known, before, running := r.work[path], r.roles[path], d.runs()
+	known, before, running := r.work[path], r.roles[path], d.Runs()
 	if known != nil && (verb == "kill" || verb == "stop") {
 		r.passSignal(q, known, verb, d.Config.StopSignal)
 	}
@@ -109,7 +109,7 @@ func (r *relay) followContainer(q *http.Request, object, verb string) (s stake, 
 	switch {
 	case interest == noInterest, unchanged:
 	case after.belongs(r.setup.All) && (after == attached || !r.Closed):
-		s.starts, err = r.admit(&work{Path: path, Name: "container " + strings.TrimPrefix(d.Name, "/"), Role: after, Container: d.ID, Policy: d.hasPolicy()})
+		s.starts, err = r.admit(&work{Path: path, Name: "container " + strings.TrimPrefix(d.Name, "/"), Role: after, Container: d.ID, Policy: d.HasPolicy()})
 	default:
 		if known != nil && after == detached { // an earlier run is over
 			r.drop(known)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/docker"
 )
 
 const (
@@ -28,7 +29,7 @@ type work struct {
 	Role       role
 	Container  string // the id
 	Run        string // for an exec: when its container was started
-	Process    process
+	Process    docker.Process
 	Policy     bool // it had a restart policy at the engine's last answer
 	course
 
@@ -109,7 +110,7 @@ func (r *relay) ask(request func(context.Context) error) error {
 	return request(ctx)
 }
 
-func (r *relay) inspect(path string) (d details, err error) {
+func (r *relay) inspect(path string) (d docker.Details, err error) {
 	err = r.ask(func(ctx context.Context) (err error) {
 		d, err = r.engine.inspect(ctx, path)
 		return err
@@ -123,14 +124,14 @@ func (r *relay) observe(w *work) (sight, error) {
 	d, err := r.inspect(w.Path)
 	s := sight{
 		exec: isExec(w.Path), missing: errors.Is(err, errMissing),
-		running: d.runs(), paused: d.State.Paused, restarting: d.State.Restarting,
-		policy:   d.hasPolicy(),
+		running: d.Runs(), paused: d.State.Paused, restarting: d.State.Restarting,
+		policy:   d.HasPolicy(),
 		stopped:  w.stopped && !r.engine.isPodman.Load(), // Podman ignores a stop between two runs
 		removing: d.HostConfig.AutoRemove && d.State.Status != "created" && d.State.Status != "dead",
 	}
 	if s.missing && s.exec {
 		container, err := r.inspect("/containers/" + w.Container)
-		runIsOver := err == nil && (!container.runs() || container.State.StartedAt != w.Run)
+		runIsOver := err == nil && (!container.Runs() || container.State.StartedAt != w.Run)
 		s.outlived = errors.Is(err, errMissing) || runIsOver
 	}
 	if err != nil && !s.missing {
@@ -146,10 +147,10 @@ func (r *relay) observe(w *work) (sight, error) {
 		s.downFor = asked.Sub(w.downSince)
 	}
 	if pid := cmp.Or(d.Pid, d.State.Pid); s.running && pid != 0 && pid != w.Process.PID {
-		w.Process = findProcess(pid, w.Container)
+		w.Process = docker.FindProcess(pid, w.Container)
 	}
 	if !s.running {
-		s.process = w.Process.fate()
+		s.process = fateOf(w.Process)
 	}
 	w.outlasts = s.running && !r.closedAt.IsZero() && asked.Sub(r.closedAt) >= partingTime
 	w.stopSignal, w.Policy = d.Config.StopSignal, s.policy

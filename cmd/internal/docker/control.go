@@ -1,5 +1,5 @@
 // Package docker has what lockersh and its relay, the program lockersh-docker, both know: where the
-// engine is, and how the two talk.
+// engine is, what its answers mean, and how the two talk. For a job without a relay, a [Request] asks the engine directly.
 //
 // Each job has a directory of its own, with the socket that the job uses as its DOCKER_HOST. An order
 // is one connection to a second socket, with a line of JSON in each direction. So lockersh

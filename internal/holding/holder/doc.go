@@ -54,7 +54,7 @@
 //   - The lock is released only after the job's processes and containers have ended. The one exception is
 //     work that survives SIGKILL after the job's own limit, if no write can be pending. For a
 //     guest, no time limit counts as its own.
-//   - Without a break or such a limit, the lock is not released if a killed client may have left its container running.
+//   - That includes the containers that no relay knows, if the job was cut short while their client ran.
 //   - The lock is released only after the flush, however long that takes.
 //   - None of these rules keeps a process waiting for long when its hold is over.
 //   - A job is ended only if its lock is lost, or if it has not been saved in time to give way.

@@ -9,7 +9,7 @@ type restOfJob struct {
 }
 
 func (j Job) rest() restOfJob {
-	containers, terms := j.AskRelay().Containers, j.terms.get()
+	containers, terms := j.withOutside(j.AskRelay().Containers), j.terms.get()
 	names := ListNames(append(containers.Running, j.Processes.Running()...))
 	status, ended, cutShort := j.Processes.CommandEnd()
 	succeeded := ended && (status == 0 || terms.Success.Has(status))
@@ -19,7 +19,7 @@ func (j Job) rest() restOfJob {
 	switch {
 	case names == "":
 		return restOfJob{}
-	case cutShort:
+	case cutShort, containers.Outside:
 		return restOfJob{fact.KeptCutShort, names}
 	case succeeded && goesOn:
 		return restOfJob{fact.KeptIntended, names}

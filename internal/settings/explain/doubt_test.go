@@ -68,3 +68,11 @@ func TestAdviceForADeadPodBeginsWithTheFileServer(t *testing.T) {
 		}
 	}
 }
+
+// A plain break would wait for the container too.
+func TestAdviceFreesTheLockOfACutShortJobWithAContainer(t *testing.T) {
+	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, Standing: api.StandingCutShort, KeptBy: "container a", Outside: true}
+	if got := Doubt(h); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
+		t.Errorf("got %q, want a forced break", got)
+	}
+}

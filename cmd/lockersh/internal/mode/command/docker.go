@@ -1,7 +1,6 @@
 package command
 
 import (
-	"context"
 	"fmt"
 	"os"
 
@@ -42,10 +41,8 @@ func (s commandCall) planRelay(j *job.Job) (*work.Containers, error) {
 }
 
 // followClients lets the holder keep the lock for the containers that no relay knows: see work.Job.FollowClients.
-func followClients(front *keep.Frontend, l *client.Locker, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
+func followClients(front *keep.Frontend, _ *client.Locker, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
 	front.Errands = append(front.Errands, j.FollowClients(inherited, hold.NoteOutside, bequeath))
-	front.HasKilledClient = j.HasKilledClient
-	front.Strand = func(ctx context.Context) error { return j.Strand(ctx, l) }
 }
 
 func startRelay(c *work.Containers) error {

@@ -69,18 +69,11 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 			say("cannot end %s, even with SIGKILL; the lock %s stays held meanwhile", rest, names)
 		}
 	case holder.ContainersKeepLock:
-		trouble := ""
-		if t.Containers.Trouble != "" {
-			trouble = "; " + transport.Printable(t.Containers.Trouble) + "; repair that, or use " + breakNowCommand(l)
-		}
-		say("the lock %s lasts until the end of %s%s", names, keep.ListNames(t.Containers.Running), trouble)
+		say("the lock %s lasts until the end of %s%s", names, keep.ListNames(t.Containers.Running), containerAdvice(t.Containers, l))
 	case holder.WorkAbandoned:
-		c := j.Abandoned()
-		say("the job was cut short while %s ran, whose work may go on without the lock %s; %s", c.Name, names, remedies[c.Kind])
-	case holder.LockStays:
-		c := j.Abandoned()
-		say("the job was cut short while %s ran a container, which may still run, so the lock %s is not released; stop the container, and then run %s; to have lockersh do that, %s",
-			c.Name, names, breakNowCommand(l), remedies[c.Kind])
+		if c := j.Abandoned(); c != nil {
+			say("the job was cut short while %s ran, whose work may go on without the lock %s; %s", c.Name, names, remedies[c.Kind])
+		}
 	case holder.WorkSurvives:
 		say("cannot end %s, even with SIGKILL; the next holder of %s may run beside it", j.ForDriver().Running(), names)
 	case holder.DaemonSurvives:
@@ -100,10 +93,24 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 	}
 }
 
+// containerAdvice says what to do about containers that keep the lock.
+func containerAdvice(c holder.Containers, l *client.Locker) string {
+	trouble := transport.Printable(c.Trouble)
+	switch {
+	case c.Outside && trouble != "":
+		return "; " + trouble + "; when that work has ended, run " + breakNowCommand(l)
+	case c.Outside:
+		return ", and then comes free by itself; without --docker, lockersh stops no container"
+	case trouble != "":
+		return "; " + trouble + "; repair that, or use " + breakNowCommand(l)
+	}
+	return ""
+}
+
 // beyondControl qualifies advice to end a job's processes.
 func beyondControl(j *work.Job) string {
 	if client := j.FollowedClient(); client != "" {
-		return "; but first stop the container of " + client + ", which would run on"
+		return "; but neither ends the work of " + client + " in a container, which keeps the lock too"
 	}
 	name := j.Job.PinnedBy()
 	if name == "" {
