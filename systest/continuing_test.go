@@ -110,7 +110,7 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 			continue
 		}
 		if strings.HasPrefix(p.name, "sort") { // it must have closed some temporary files
-			d.eventually("(?s)sort.*sort", onHost("w1", "ls "+map[string]string{"sort": "/run/ann/disk/tmp", "sort-tmp": "/tmp"}[p.name]))
+			d.eventually("(?s)sort.*sort", onHost("w1", "ls "+map[string]string{"sort": "/run/ann/disk/tmp", "sort-tmp": "/tmp/lockersh.tmp-*/tmp"}[p.name]))
 			d.expect(0, "", "touch /run/ann/begun")
 		}
 		d.eventually(`\.ckpt\n`, newCheckpoints(p.name))
@@ -129,7 +129,7 @@ func continueAfter(d *desk, event string, rows []continuedProgram) {
 		}
 		d.expect(0, "", "ip link set w1 up") // the paused jobs end, and free their file locks
 	case "drain":
-		d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait 2>/run/drain || grep 'refused it.*: sort-tmp' /run/drain"))
+		d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait"))
 	case "urgent":
 		d.expect(0, "", startAsAnn("w2", "urgent", fmt.Sprintf(
 			"lockersh --slots cpu=%d --take cpu=%[1]d --priority 5 'echo urgent; until [ -e calm ]; do sleep 0.1; done'", len(rows))))
@@ -256,8 +256,6 @@ func judgeContinued(t *testing.T, event, row, first, second string) {
 		t.Logf("%s: refused, because a file has changed", row)
 	case row == "git" && ranOn && failed("fatal: |error: ", "files do not go back in time"):
 		t.Logf("%s: fails with its own message, because its files are ahead", row)
-	case row == "sort-tmp" && strings.Contains(first, "set TMPDIR") && (refused("/tmp/sort") || failed("sort: .*/tmp/sort", "no shared TMPDIR")):
-		t.Logf("%s: fails, and was warned of its TMPDIR", row)
 	case row == "sem" && right && regexp.MustCompile(namesWorkers).MatchString(first):
 		t.Logf("%s: was never saved, names its workers, and is right after a fresh start", row)
 	case right && !strings.Contains(second, "clock"):

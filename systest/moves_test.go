@@ -22,7 +22,7 @@ func TestJobThatIsSavedOnlyForMovesNeverMeetsNewerFiles(t *testing.T) {
 	await := func(events, script string) { d.eventually("all done", each("w3", events, script)) }
 	const (
 		all    = "move after during"
-		submit = `(set +e; lockersh --lock $job --checkpoint ~/ckpt -- sh ../job.sh $kind; echo "status $?") >>~/$job.$(uname -n).log 2>&1 &`
+		submit = `(set +e; lockersh --lock $job --checkpoint ~/ckpt -- sh ../job.sh $kind & echo $! >lockersh.pid; wait $!; echo "status $?") >>~/$job.$(uname -n).log 2>&1 &`
 		queued = "lockctl locks --json $job | grep -q ticket"
 	)
 	// CRIU's last hook calls flock, and this one keeps the restore from ending.
@@ -45,6 +45,7 @@ func TestJobThatIsSavedOnlyForMovesNeverMeetsNewerFiles(t *testing.T) {
 	d.expect(0, "", each("w3", "after during", submit))
 	d.expect(0, "", "ip link set w2 down; kill -KILL $(cat /run/hosts/w2/pid)")
 	await("after during", "grep -q 'starts from the beginning' ~/$job.w3.log")
+	d.expect(0, "", each("w3", "move", "kill -40 $(cat lockersh.pid)"))
 	await("move", "grep -q 'the job can be saved' ~/$job.w3.log")
 	d.expect(1, "^$", `cd /run/ann; ls ckpt | grep '\.ckpt'; grep -l repeats *.log`)
 	d.expect(0, "", each("w3", all, "touch go.2 go.3"))

@@ -1,6 +1,10 @@
 package systest
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
+)
 
 // untilFile returns a script that waits for a file.
 func untilFile(name string) string { return "until [ -e " + name + " ]; do sleep 0.05; done" }
@@ -26,9 +30,9 @@ func TestContinuedJobMeetsAChangedHost(t *testing.T) {
 	d.eventually("w1", "cat /run/ann/starts")
 	d.expect(0, "", "cd /run/lib; cp -p libc.so.6 new; echo patched >>new; mv new libc.so.6")
 	save("w1", "first")
-	d.expect(0, "after a move, .*owners and groups .*--checkpoint-setuid.*\n.*set TMPDIR", "cat /run/ann/first.log")
+	d.expect(0, "after a move, .*owners and groups .*--checkpoint-setuid", "cat /run/ann/first.log")
 	start("w2", "second", upgraded)
-	d.eventually("(?s)continues from its checkpoint.*no shared TMPDIR", "cat /run/ann/second.log")
+	d.eventually("continues from its checkpoint", "cat /run/ann/second.log")
 	save("w2", "second")
 	start("w1", "third", upgraded)
 	d.eventually("continues from its checkpoint .* made on w2", "cat /run/ann/third.log")
@@ -65,6 +69,48 @@ exec 4>'so far'; echo 10% >&4; `+untilFile("moved")+`
 	d.expect(0, "", "touch /run/ann/end")
 	d.eventually("status 0\n", "cat /run/ann/after.log")
 	d.eventually("status 0\nw1\n$", "cd /run/ann; cat third.log starts")
+}
+
+// The job has an open and a closed temporary file, a killed child that it has not reaped, and a log that is rotated between its two moves.
+func TestJobMovesWithAllItsData(t *testing.T) {
+	testenv.NeedProgram(t, "python3")
+	d := newUserHosts(t, "w1 w2")
+	if d == nil {
+		return
+	}
+	d.expect(0, "", `cat >/run/ann/job.py <<'END'
+import os, subprocess, tempfile, time
+closed, rows, results = tempfile.mktemp(), open(tempfile.mktemp(), "a"), open("results", "a")
+with open(closed, "w") as f: f.write("closed")
+print("one", file=rows, flush=True)
+children = [subprocess.Popen(["sh", "-c", end]) for end in ("kill -9 $$", "exit 0", "exit 3")]
+for c in children: os.waitid(os.P_PID, c.pid, os.WEXITED | os.WNOWAIT)
+print("begun", flush=True)
+while not os.path.exists("end"): time.sleep(0.05)
+print("two", file=rows, flush=True)
+print(open(closed).read(), *open(rows.name).read().split(), *[c.wait() for c in children], file=results, flush=True)
+END
+chmod 644 /run/ann/job.py`)
+	start := func(host, name string) {
+		d.expect(0, "", startAsAnn(host, name, "env -u TMPDIR lockersh --lock job --checkpoint ckpt -- python3 job.py & echo $! >pid; wait $!"))
+	}
+	for _, run := range []struct{ host, sign string }{{"w1", "begun"}, {"w2", "continues from"}} {
+		start(run.host, run.host)
+		d.eventually(run.sign, "cat /run/ann/"+run.host+".log")
+		d.expect(0, "^700\n$", onHost(run.host, "stat -c %a /tmp/lockersh.tmp-*"))
+		d.expect(0, "", asAnn(run.host, "kill $(cat pid)"))
+		d.eventually("last checkpoint is kept.*\nstatus 143\n", "cat /run/ann/"+run.host+".log")
+	}
+	d.expect(0, "", asAnn("w2", "rm w1.log; mv results away; touch end"))
+	start("w2", "refused")
+	d.eventually(`is kept: .*"/run/ann/results".*\nstatus 71\n`, "cat /run/ann/refused.log")
+	d.expect(0, "", asAnn("w2", "test ! -e results; mv away results"))
+	start("w2", "last")
+	d.eventually(`(?s)created the missing "/run/ann/w1.log".*status 0\n`, "cat /run/ann/last.log")
+	d.expect(0, "^closed one two -9 0 3\n$", "cat /run/ann/results")
+	for _, host := range []string{"w1", "w2"} {
+		d.expect(1, "^$", onHost(host, "ls -A /tmp | grep lockersh.tmp"))
+	}
 }
 
 // A job writes to files whose modes forbid that, as git, cp and tar do. It continues once where it was saved, and once from an earlier point.

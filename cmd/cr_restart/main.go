@@ -92,6 +92,7 @@ func restart(o *options) int {
 		}
 	}()
 	status, err := restarted.Wait()
+	restarted.Temp.Remove()
 	if err != nil {
 		o.say("cr_restart: " + err.Error())
 		return int(syscall.ECHILD)

@@ -40,9 +40,9 @@ func (m *Manifest) Advice() string {
 		contains := func(dir string) bool { return strings.HasPrefix(f.Path, dir+"/") }
 		switch {
 		case f.Modified.IsZero(): // the file was already deleted, so the checkpoint contains its data
-		case hasRuntimeFile(m.Runtime, f.Path):
+		case hasRuntimeFile(m.Runtime, f.Path), m.Temp.contains(f.Path):
 		case batch.IsHoldFile(f.Path): // lockersh creates it again
-		case slices.ContainsFunc(tempDirs, contains):
+		case isCleanedUp(f.Path):
 			cleaned = append(cleaned, name)
 		case slices.ContainsFunc(m.risks.tmpdirs, contains):
 			own = append(own, name)
@@ -73,13 +73,6 @@ func shortList(names []string) string {
 		list += fmt.Sprintf(" and %d more", more)
 	}
 	return list
-}
-
-// hasSharedTemp reports whether the hosts that reach dir, the checkpoint's directory, may also reach a TMPDIR of the job.
-func hasSharedTemp(tmpdirs []string, dir string) bool {
-	return slices.ContainsFunc(tmpdirs, func(tmpdir string) bool {
-		return !slices.Contains(tempDirs, tmpdir) && (isLocal(dir) || !isLocal(tmpdir))
-	})
 }
 
 // hasAffinity reports whether a process may run on other processors than we may.

@@ -32,7 +32,7 @@ const (
 // argument before lists the job's processes as they were before the checkpoint; describe takes
 // their start times from it, because the images lack them.
 func describe(dir string, before []process) (*Manifest, error) {
-	m := &Manifest{Format: imageFormat, ID: rand.Text(), Created: time.Now().Truncate(time.Millisecond)}
+	m := &Manifest{Format: firstFormat, ID: rand.Text(), Created: time.Now().Truncate(time.Millisecond)}
 	m.describeHost()
 	var err error
 	m.Clocks, err = readClocks(dir)

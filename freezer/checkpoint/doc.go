@@ -66,7 +66,8 @@
 // the file or the host.
 //
 // The contents of the job's open files are not saved. A restart opens these files again by their names.
-// The exceptions are deleted files and runtime files ([RuntimeFile]).
+// The exceptions are deleted files, runtime files ([RuntimeFile]) and the files of a [TempDir].
+// A child that is not yet reaped keeps its status, or the checkpoint fails.
 // All pids are as seen in the caller's pid namespace.
 //
 // Checkpoints and restarts need root, or a CRIU that has CAP_CHECKPOINT_RESTORE (see [Find]). With

@@ -114,10 +114,10 @@ func TestErrorNamesDamageAfterTheLastMember(t *testing.T) {
 }
 
 func TestLaterFormatsAreRefused(t *testing.T) {
-	later := bytes.Replace(exampleContext(t, false), []byte("lockerd context 1 "), []byte("lockerd context 2 "), 1)
+	later := bytes.Replace(exampleContext(t, false), []byte("lockerd context 2 "), []byte("lockerd context 3 "), 1)
 	_, err := Inspect(bytes.NewReader(later), true)
-	if !isDamage(err) || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "format 2") {
-		t.Errorf("got error %v, want one that names format 2", err)
+	if !isDamage(err) || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "format 3") {
+		t.Errorf("got error %v, want one that names format 3", err)
 	}
 }
 
@@ -783,14 +783,14 @@ func TestForeignPrivateDirectoriesAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{emptyForeign, openToAll, withoutLock} {
-		if d, err := openPrivateDir(name); !errors.Is(err, errNotOurDir) {
+		if d, err := forImages.open(name); !errors.Is(err, errNotOurDir) {
 			t.Errorf("%s: got %v, error %v; want %v", name, d, err, errNotOurDir)
 		}
 	}
-	if d, err := openPrivateDir(link); !errors.Is(err, syscall.ENOTDIR) {
+	if d, err := forImages.open(link); !errors.Is(err, syscall.ENOTDIR) {
 		t.Errorf("a link: got %v, error %v; want %v", d, err, syscall.ENOTDIR)
 	}
-	if d, err := openPrivateDir(withLock); !errors.Is(err, syscall.EEXIST) {
+	if d, err := forImages.open(withLock); !errors.Is(err, syscall.EEXIST) {
 		t.Errorf("a directory with a file named lock: got %v, error %v; want %v", d, err, syscall.EEXIST)
 	}
 	Sweep(dir)

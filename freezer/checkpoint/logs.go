@@ -18,14 +18,29 @@ import (
 	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
-// A log is a regular file that the job has open only for appending. While the job is saved, logrotate may remove it, or
-// replace it with a file that has another mode. The job may still read it later by its name, so see [Job.LogWarning].
+// This file serves the regular files that the job has open only for appending. While the job is saved, logrotate may remove such a file, or
+// replace it with one that has another mode. But the file may also have the job's results. So a restart creates only Manifest.Logs anew.
+
+// logsOf returns the value of Manifest.Logs.
+func (o *Order) logsOf(m *Manifest, pipes []*outerPipe) (logs []Path) {
+	for _, f := range m.Files {
+		if f.Written && isAmong(f.Path, o.Inherited) {
+			logs = append(logs, Path(f.Path))
+		}
+	}
+	for _, p := range pipes {
+		if p.log != "" {
+			logs = append(logs, Path(p.log))
+		}
+	}
+	return logs
+}
 
 // createdLogs has the paths of the logs that a restart has created, each with the user who has created it.
 type createdLogs map[string]*User
 
-// create lets CRIU open the job's logs. The images have their relocated paths. savedOn is the checkpoint's host.
-func (created createdLogs) create(images, savedOn string) error {
+// create lets CRIU open the files to which the job appends. The images have their relocated paths.
+func (created createdLogs) create(images string, m *Manifest, relocations []Relocation) error {
 	uses, errUses := readFileUses(images)
 	files, errFiles := namedFiles(images)
 	open, errOpen := openFiles(images)
@@ -42,19 +57,24 @@ func (created createdLogs) create(images, savedOn string) error {
 		if !isOpen || !isWritable || !use.appended || use.read || use.overwritten {
 			continue
 		}
-		// Nothing has rotated a file that only the other host has. It may have the job's results.
 		_, err := os.Lstat(path)
-		if errors.Is(err, fs.ErrNotExist) && savedOn != here && !isShared(filepath.Dir(path)) {
-			return fail(Perm, unix.ENOENT, "the job appends to %q, which may exist only on %s: copy it to this host, or create it empty if it is only a log", path, savedOn)
-		}
-		user, err := userOfProcess(images, at.pid)
-		if err != nil {
-			return err
-		}
-		// Root must not create a file where the job could not. After a failure, CRIU names a missing file.
-		err = user.do(func() error { return createEmpty(path, fs.FileMode(f.GetMode()).Perm()) })
-		if err == nil {
-			created[path] = user
+		if errors.Is(err, fs.ErrNotExist) {
+			isLog := slices.ContainsFunc(m.Logs, func(log Path) bool { return relocate(string(log), relocations) == path })
+			switch {
+			case m.Host != here && !isShared(filepath.Dir(path)): // nothing has rotated a file that only the other host has
+				return fail(Perm, unix.ENOENT, "the job appends to %q, which may exist only on %s: copy it to this host, or create it empty if it is only a log", path, m.Host)
+			case !isLog:
+				return fail(Env, unix.ENOENT, "the job appends to %q, which is missing: put it back, or create it empty if it is only a log", path)
+			}
+			user, err := userOfProcess(images, at.pid)
+			if err != nil {
+				return err
+			}
+			// Root must not create a file where the job could not. After a failure, CRIU names a missing file.
+			err = user.do(func() error { return createEmpty(path, fs.FileMode(f.GetMode()).Perm()) })
+			if err == nil {
+				created[path] = user
+			}
 		}
 		var now unix.Stat_t
 		err = unix.Lstat(path, &now)
@@ -91,7 +111,7 @@ func userOfProcess(images string, pid int) (*User, error) {
 	if rootless() {
 		return &User{UID: os.Geteuid()}, nil
 	}
-	path := filepath.Join(images, fmt.Sprintf("core-%d.img", pid))
+	path := corePath(images, pid)
 	cores, err := readImage[*criucore.CoreEntry](path)
 	if err != nil {
 		return nil, err
@@ -120,7 +140,7 @@ func (created createdLogs) remove() {
 	}
 }
 
-// LogWarning names the missing files that the restart has created, because the job only appends to them.
+// LogWarning names the missing logs that the restart has created.
 // It is empty if there are none.
 func (j *Job) LogWarning() string {
 	var names []string

@@ -11,11 +11,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// withLogs declares files as outputs that lockersh has given the job.
+func withLogs(t *testing.T, paths ...string) func(*Order) {
+	return func(o *Order) {
+		for _, path := range paths {
+			info, err := os.Stat(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			o.Inherited = append(o.Inherited, info)
+		}
+	}
+}
+
 func TestJobContinuesAfterItsLogsWereRotated(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
 	j := startScript(t, "umask 0; exec 3>>removed 4>>replaced; i=0; while sleep 0.05; do echo $((i += 1)); echo x >&3; echo x >&4; done")
-	file, _ := j.save(t)
+	file, _ := j.save(t, withLogs(t, j.path("removed")))
 	j.kill()
 	runIn(t, j.dir, "rm removed replaced; echo new >replaced; chmod 640 replaced")
 	warning := restart(t, Plan{File: file}).LogWarning()
@@ -33,7 +46,7 @@ func TestFileThatOnlyAnotherHostHasIsNotCreated(t *testing.T) {
 		t.Skip("the temporary directory is on a network file system")
 	}
 	j := startScript(t, "exec 3>>results; "+counting)
-	file, _ := j.save(t)
+	file, _ := j.save(t, withLogs(t, j.path("results")))
 	j.kill()
 	moved := func(m *Manifest, _ string) error { m.Host = "other.invalid"; return nil }
 	runIn(t, j.dir, "rm results")
@@ -57,10 +70,10 @@ func TestUnknownFileSystemIsNotShared(t *testing.T) {
 func TestOnlyLogsAreCreated(t *testing.T) {
 	t.Parallel()
 	needCRIU(t)
-	j := startScript(t, "mkdir dir; exec 3>>log 4>written 5>>read 6<read 7>>both 8>both 9>>dir/log; "+counting)
-	file, _ := j.save(t)
+	j := startScript(t, "mkdir dir; exec 2>>results 3>>log 4>written 5>>read 6<read 7>>both 8>both 9>>dir/log; "+counting)
+	file, _ := j.save(t, withLogs(t, j.path("log"), j.path("written"), j.path("read"), j.path("both"), j.path("dir/log")))
 	j.kill()
-	for _, name := range []string{"written", "read", "both", "dir"} {
+	for _, name := range []string{"results", "written", "read", "both", "dir"} {
 		runIn(t, j.dir, "rm -f log; mv "+name+" away")
 		_, err := Restart(t.Context(), Plan{File: file})
 		if err == nil || !strings.Contains(err.Error(), j.path(name)) {
@@ -84,7 +97,7 @@ func TestLogIsCreatedWithTheRightsOfTheJob(t *testing.T) {
 	j := startJob(t, exec.Command(perl, "-e", fmt.Sprintf(`syscall(%d, %d); open(L, ">>", shift) or die; $| = 1;
 		for (;;) { print ++$i, "\n"; select(undef, undef, undef, 0.05) }`, unix.SYS_SETFSUID, user), dir+"/logs/log"))
 	runIn(t, j.dir, "chmod 755 .; chmod 666 out")
-	file, _ := j.save(t)
+	file, _ := j.save(t, withLogs(t, dir+"/logs/log"))
 	j.kill()
 	runIn(t, dir, "rm logs/log; chmod 755 logs")
 	_, err = Restart(t.Context(), Plan{File: file})

@@ -17,8 +17,12 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
-// imageFormat is the version of the context files that this release writes. It also reads older versions.
-const imageFormat = 1
+// These are the versions of context files. A file gets the lowest one that describes it.
+const (
+	firstFormat = 1
+	tempFormat  = 2          // it has a TempDir, without which the job must not continue
+	imageFormat = tempFormat // the highest one that this release reads
+)
 
 // Manifest describes a context file.
 type Manifest struct {
@@ -44,6 +48,9 @@ type Manifest struct {
 	Parts     []Part     `json:"parts"`
 
 	Runtime []RuntimeFile `json:"runtime,omitempty"`
+	Temp    *SavedTemp    `json:"temp,omitempty"` // Order.Temp
+	// Logs are the outputs that lockersh has given the job. A restart creates one that is missing if the job only appends to it.
+	Logs []Path `json:"logs,omitempty"`
 
 	Command      CommandLine   `json:"command,omitempty"`     // Order.Command
 	Directory    Path          `json:"directory,omitempty"`   // Order.Directory
@@ -56,7 +63,7 @@ type Manifest struct {
 	Nameless bool `json:"nameless_memory,omitempty"`
 	// RanOn says that the job has gone on after this checkpoint, so its files may be ahead of it.
 	RanOn bool `json:"ran_on,omitempty"`
-	// LocalTemp says that the job has no TMPDIR, or one that other hosts do not seem to share.
+	// LocalTemp says that the job has no TMPDIR, or one that is not in the file and that other hosts do not seem to share.
 	LocalTemp bool `json:"local_temp,omitempty"`
 	// Affinity says that a process had other processors than the program that saved it. A restart does not keep them.
 	Affinity bool `json:"affinity,omitempty"`
@@ -86,7 +93,7 @@ type Terminal struct {
 }
 
 // File is a file that a process had open. The context file stores the file's name, but not its
-// contents, unless it is a [RuntimeFile].
+// contents, unless it is a [RuntimeFile] or in a [TempDir].
 type File struct {
 	Path     string    `json:"path"`
 	Size     uint64    `json:"size"`
@@ -140,7 +147,7 @@ func (m *Manifest) encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(fmt.Appendf(nil, manifestLine, imageFormat, crc32.Checksum(body, castagnoli)), body...), nil
+	return append(fmt.Appendf(nil, manifestLine, m.Format, crc32.Checksum(body, castagnoli)), body...), nil
 }
 
 func decodeManifest(text []byte) (*Manifest, error) {
@@ -178,6 +185,9 @@ func (m *Manifest) check() error {
 		if !strings.HasPrefix(f.Path, "/") || f.Part != "" && !seen[f.Part] {
 			return damaged(manifestName, fmt.Sprintf("its runtime file %.40q has a relative path or an unknown part", f.Path))
 		}
+	}
+	if m.Temp != nil && !m.Temp.isValid() {
+		return damaged(manifestName, fmt.Sprintf("%.40q is not the path of a job's own TMPDIR", m.Temp.Path))
 	}
 	if m.process(m.Root) == nil {
 		return damaged(manifestName, "it has no eldest process")

@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
-// privateDir is a directory for CRIU's images and for the unfinished context file. Every process
+// privateDir is a directory for CRIU's images and for the unfinished context file, or for a [TempDir]. Every process
 // that uses the directory keeps its lock file locked (flock(2)). So an unlocked lock file means
 // that killed processes have left the directory behind.
 //
@@ -35,21 +35,31 @@ const (
 	privateDirLock    = "lock"
 )
 
-// newPrivateDir makes a private directory in parent. It also removes the private directories that
-// killed processes have left there.
-func newPrivateDir(parent string) (*privateDir, error) {
+// dirKind is a purpose of private directories.
+type dirKind struct {
+	pattern string // of their names
+	content string // the name of the directory beside the lock file
+}
+
+var forImages = dirKind{pattern: privateDirPattern, content: "images"}
+
+// newPrivateDir makes a private directory for images in parent.
+func newPrivateDir(parent string) (*privateDir, error) { return forImages.make(parent) }
+
+// make makes a private directory in parent. It also removes those of its kind that killed processes have left there.
+func (k dirKind) make(parent string) (*privateDir, error) {
 	parent, err := filepath.Abs(parent) // because CRIU changes its working directory
 	if err != nil {
 		return nil, err
 	}
 	for range 3 {
-		dir, err := os.MkdirTemp(parent, privateDirPattern)
+		dir, err := os.MkdirTemp(parent, k.pattern)
 		if err != nil {
 			return nil, err
 		}
-		d, err := openPrivateDir(dir)
+		d, err := k.open(dir)
 		if err == nil {
-			sweep(parent, d.owner)
+			k.sweep(parent, d.owner)
 			return d, nil
 		}
 		// ENOENT and EAGAIN mean that another process's sweep got to the directory before we
@@ -64,10 +74,10 @@ func newPrivateDir(parent string) (*privateDir, error) {
 // errNotOurDir says that something else now has the name of the directory that we made.
 var errNotOurDir = fmt.Errorf("another user has replaced this directory: %w", syscall.EPERM)
 
-// openPrivateDir turns an empty directory into a private directory.
-func openPrivateDir(dir string) (*privateDir, error) {
+// open turns an empty directory into a private directory.
+func (k dirKind) open(dir string) (*privateDir, error) {
 	d := &privateDir{dir: dir}
-	if err := d.fill(); err != nil {
+	if err := d.fill(k.content); err != nil {
 		// The directory may not be ours. So remove only our lock file.
 		if d.lock != nil {
 			_ = os.Remove(d.path(privateDirLock))
@@ -79,8 +89,8 @@ func openPrivateDir(dir string) (*privateDir, error) {
 	return d, nil
 }
 
-// fill checks that the directory is ours, and creates its lock file and its images directory.
-func (d *privateDir) fill() (err error) {
+// fill checks that the directory is ours, and creates its lock file and the directory for its contents.
+func (d *privateDir) fill(content string) (err error) {
 	if err := d.open(); err != nil {
 		return err
 	}
@@ -104,7 +114,7 @@ func (d *privateDir) fill() (err error) {
 		return &os.PathError{Op: "use", Path: d.dir, Err: errNotOurDir}
 	}
 	d.owner = ours.Uid
-	return os.Mkdir(d.images(), 0o700)
+	return os.Mkdir(d.path(content), 0o700)
 }
 
 // open opens d.dir, and sets d.handle and d.prefix.
@@ -120,7 +130,7 @@ func (d *privateDir) open() (err error) {
 func privateDirPrefix() string { return fmt.Sprintf("/proc/%d/fd/", os.Getpid()) }
 
 func (d *privateDir) path(name string) string { return filepath.Join(d.prefix, name) }
-func (d *privateDir) images() string          { return d.path("images") }
+func (d *privateDir) images() string          { return d.path(forImages.content) }
 
 // hasRoom reports whether the file system of a directory has enough free space for the given
 // size, in bytes. If there is no such directory, it returns false.
@@ -144,7 +154,7 @@ func (d *privateDir) remove() {
 		names, _ := d.handle.Readdirnames(-1)
 		in, left := fmt.Sprintf("/proc/self/fd/%d/", d.handle.Fd()), false
 		for _, name := range names {
-			left = name != privateDirLock && os.RemoveAll(in+name) != nil || left
+			left = name != privateDirLock && removeTree(in+name) != nil || left
 		}
 		if !left {
 			_ = os.Remove(in + privateDirLock)
@@ -154,11 +164,26 @@ func (d *privateDir) remove() {
 	_ = unix.Rmdir(d.dir)
 }
 
+// removeTree also removes what the mode of a directory protects, as in a copy of a read-only tree.
+func removeTree(path string) error {
+	err := os.RemoveAll(path)
+	if !errors.Is(err, fs.ErrPermission) || !rootless() {
+		return err
+	}
+	_ = filepath.WalkDir(path, func(dir string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			_ = os.Chmod(dir, 0o700) // the removal reports what is left
+		}
+		return nil
+	})
+	return os.RemoveAll(path)
+}
+
 // Sweep removes the private directories that killed checkpoints and restarts have left in a
 // directory. The next checkpoint or restart in that directory does the same. Sweep reports no
 // errors: a private directory that cannot be removed stays visible there.
 func Sweep(parent string) {
-	sweep(parent, uint32(os.Geteuid())) // this works on a full disk too
+	forImages.sweep(parent, uint32(os.Geteuid())) // this works on a full disk too
 	if left, _ := fs.Glob(os.DirFS(parent), privateDirPattern); len(left) == 0 {
 		return
 	}
@@ -172,8 +197,8 @@ func Sweep(parent string) {
 // and its lock file belong to that user, and no other user has rights on them. This rule protects other
 // users' directories. An attacker could also rename one of the user's ordinary directories to
 // .checkpoint-* to have it deleted, but cannot put such a lock file into it.
-func sweep(parent string, owner uint32) {
-	left, _ := fs.Glob(os.DirFS(parent), privateDirPattern)
+func (k dirKind) sweep(parent string, owner uint32) {
+	left, _ := fs.Glob(os.DirFS(parent), k.pattern)
 	for _, name := range left {
 		d := &privateDir{dir: filepath.Join(parent, name)}
 		if d.open() != nil {

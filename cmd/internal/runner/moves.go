@@ -3,18 +3,15 @@ package runner
 import (
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
 // With Job.MovesOnly, the job never meets files that are newer than its memory. The marks ensure that, also against the
 // late context of a lost hold. A checkpoint after which the job runs on is only a trial, which shows whether it can be saved.
+// The runner makes none unasked, because a checkpoint interrupts the job's system calls.
 
 var errUsedUp = errors.New("the job has run after its checkpoint")
-
-// trialInterval is the time from a failed checkpoint to the next trial, which may end the warning.
-const trialInterval = 5 * time.Minute
 
 // startAnew starts a command that no context can continue.
 func (r *runner) startAnew(hadContexts bool) (code int, err error) {
@@ -39,11 +36,4 @@ func (r *runner) startAnew(hadContexts bool) (code int, err error) {
 func (r *runner) dropContexts() {
 	r.series.remove(r.series.fence, contextSuffix, trialSuffix)
 	r.warnings.set(topicSaving, "")
-}
-
-// retryTrial plans a trial if the last checkpoint has failed.
-func (r *runner) retryTrial() {
-	if r.MovesOnly && !r.toldToEnd && r.warnings.texts[topicSaving] != "" {
-		r.schedule(trialInterval)
-	}
 }

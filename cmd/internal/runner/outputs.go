@@ -46,6 +46,12 @@ func (r *runner) continueOutputs(m *checkpoint.Manifest, repeats bool) {
 			r.outputs.mixedLog = string(p.Path)
 		}
 	}
+	for _, path := range m.Logs {
+		info, err := os.Stat(string(path))
+		if err == nil {
+			r.outputs.inherited = append(r.outputs.inherited, info)
+		}
+	}
 	r.inheritOutputs()
 }
 

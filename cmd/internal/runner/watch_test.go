@@ -98,6 +98,17 @@ func TestOnlyACopyOfTheUsersTermLeavesTheLastCheckpointRunning(t *testing.T) {
 	}
 }
 
+// A checkpoint ends a sleep or a poll of the job early.
+func TestJobThatIsSavedOnlyForMovesGetsNoCheckpointUnasked(t *testing.T) {
+	r := &runner{series: &series{}, Job: batch.Job{MovesOnly: true}, cancel: func() {}}
+	r.scheduleFirst()
+	r.state, r.why = saving, batch.SaveAndEnd
+	r.finished(attempt{err: syscall.ENOSPC, kills: true})
+	if r.state != running || r.nextTime != nil {
+		t.Errorf("after its start and a failed move, got state %d and timer %v; want %d and no planned checkpoint", r.state, r.nextTime, running)
+	}
+}
+
 func TestInterruptPostponesTheNextCheckpoint(t *testing.T) {
 	for s, want := range map[syscall.Signal]time.Duration{syscall.SIGINT: time.Hour, syscall.SIGQUIT: time.Second, syscall.SIGUSR1: time.Second} {
 		synctest.Test(t, func(t *testing.T) {

@@ -52,7 +52,7 @@ func (x *Executor) prepareCheckpoint(ctx context.Context, order uint64, s Checkp
 	if err != nil {
 		return nil, err
 	}
-	o.Target = checkpoint.Tree(pid)
+	o.Target, o.Inherited = checkpoint.Tree(pid), outputsOfLockersh(pid)
 	if o.CRIU, err = checkpoint.Find(ctx); err != nil {
 		return nil, err
 	}

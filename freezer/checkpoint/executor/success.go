@@ -2,6 +2,10 @@ package executor
 
 import (
 	"encoding/json"
+	"io/fs"
+	"os"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/host/procfs"
@@ -15,6 +19,20 @@ func runnersJob(pid int) (job batch.Job, isRunner bool) {
 	}
 	_ = json.Unmarshal([]byte(args[1]), &job) // the runner has read the same text
 	return job, true
+}
+
+// outputsOfLockersh returns the files that the runner of pid has given its job as standard output and error.
+func outputsOfLockersh(pid int) (files []fs.FileInfo) {
+	for _, p := range lockershAbove(pid) {
+		_, isRunner := runnersJob(p)
+		for _, fd := range []int{unix.Stdout, unix.Stderr} {
+			info, err := os.Stat(procfs.Of(p).FDPath(fd))
+			if isRunner && err == nil {
+				files = append(files, info)
+			}
+		}
+	}
+	return files
 }
 
 // successStatusOf returns the --success-status of the lockersh that runs pid, or "". The table does not have that list.

@@ -1,0 +1,149 @@
+package checkpoint
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// This file has the life of a job's own TMPDIR. tempfiles.go copies its contents.
+
+// TempDir is a private TMPDIR of one job. A checkpoint contains its files (Order.Temp), and a restart creates them again at the
+// same path (Job.Temp). If its owner is killed, the user's next TempDir in the same parent directory removes it.
+type TempDir struct{ private *privateDir }
+
+var forTempFiles = dirKind{pattern: "lockersh.tmp-*", content: "tmp"}
+
+// NewTempDir makes a TempDir for a job whose checkpoints go to dir, and which would otherwise have the given TMPDIR.
+// It returns nil if the job can keep that one.
+func NewTempDir(tmpdir, dir string) (*TempDir, error) {
+	parent, err := filepath.Abs(tmpdir)
+	if err == nil {
+		parent, err = filepath.EvalSymlinks(parent) // the images have real paths
+	}
+	if tmpdir == "" || err != nil {
+		parent = tempDirs[0]
+	}
+	if isSharedTemp(parent, dir) {
+		return nil, nil
+	}
+	private, err := forTempFiles.make(parent)
+	if err != nil {
+		return nil, fmt.Errorf("make a directory for the job's temporary files: %w; set TMPDIR to a directory that you can write", err)
+	}
+	return keepTempDir(private), nil
+}
+
+func keepTempDir(private *privateDir) *TempDir {
+	// systemd-tmpfiles(8) skips a locked directory. The job also works without the lock.
+	_ = unix.Flock(int(private.handle.Fd()), unix.LOCK_SH|unix.LOCK_NB)
+	return &TempDir{private}
+}
+
+// isSharedTemp reports whether a TMPDIR is likely to be there wherever and whenever dir, the checkpoint's directory, is.
+func isSharedTemp(tmpdir, dir string) bool {
+	if slices.Contains(tempDirs, tmpdir) {
+		return false
+	}
+	temp, errTemp := os.Stat(tmpdir)
+	checkpoints, errCheckpoints := os.Stat(dir)
+	sameDevice := cmp.Or(errTemp, errCheckpoints) == nil && idOf(temp).device == idOf(checkpoints).device
+	return !isLocal(tmpdir) || sameDevice && isCleanedUp(tmpdir) == isCleanedUp(dir)
+}
+
+// isCleanedUp reports whether a path is below one of tempDirs.
+func isCleanedUp(path string) bool {
+	return slices.ContainsFunc(tempDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
+}
+
+// Path returns the job's TMPDIR, or "" for nil.
+func (t *TempDir) Path() string {
+	if t == nil {
+		return ""
+	}
+	return filepath.Join(t.private.dir, forTempFiles.content)
+}
+
+// Remove removes the directory with its files. It does nothing for nil.
+func (t *TempDir) Remove() {
+	if t != nil {
+		t.private.remove()
+	}
+}
+
+// SavedTemp describes the [TempDir] in a checkpoint.
+type SavedTemp struct {
+	Path  Path `json:"path"`
+	Files int  `json:"files"` // how many files and directories it contains
+}
+
+// contains reports whether the checkpoint has the file with this path. It is false for nil.
+func (s *SavedTemp) contains(path string) bool {
+	return s != nil && strings.HasPrefix(path+"/", string(s.Path)+"/")
+}
+
+// isValid reports whether the path is one of a TempDir, because a restart may remove that directory.
+func (s *SavedTemp) isValid() bool {
+	dir := filepath.Dir(string(s.Path))
+	matches, _ := filepath.Match(forTempFiles.pattern, filepath.Base(dir)) // the pattern is valid
+	return matches && filepath.IsAbs(dir) && filepath.Join(dir, forTempFiles.content) == string(s.Path)
+}
+
+// restoreTemp creates the job's TempDir again. It returns nil for a job without one.
+func (p *Plan) restoreTemp(images string, saved *SavedTemp, relocations []Relocation) (*TempDir, error) {
+	if saved == nil {
+		return nil, nil
+	}
+	dir := relocate(filepath.Dir(string(saved.Path)), relocations)
+	err := os.MkdirAll(filepath.Dir(dir), 0o700)
+	if err != nil && saved.Files == 0 { // a batch system's TMPDIR ends with its allocation, and this job loses nothing by that
+		return nil, nil
+	}
+	var temp *TempDir
+	if err == nil {
+		temp, err = p.remakeTempDir(dir)
+	}
+	if err == nil {
+		err = unpackTempFiles(images, temp.private.path(forTempFiles.content))
+	}
+	if err == nil {
+		return temp, nil
+	}
+	temp.Remove()
+	switch {
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
+		return nil, fail(Temp, syscall.ENOSPC, "%s has no space for the job's temporary files: free some there", filepath.Dir(dir))
+	case temp == nil && errors.Is(err, fs.ErrExist):
+		return nil, fail(Temp, syscall.EBUSY, "the job needs the name %q for its temporary files, but another copy of the job or another user has it: restart on another host", dir)
+	}
+	return nil, classify(err, fmt.Sprintf("restore the job's temporary files in %q", dir))
+}
+
+// remakeTempDir makes an empty TempDir at a given path. Files that an earlier run has left there are newer than the job's memory.
+func (p *Plan) remakeTempDir(dir string) (*TempDir, error) {
+	forTempFiles.sweep(filepath.Dir(dir), uint32(os.Geteuid()))
+	earlier := &privateDir{dir: dir}
+	err := earlier.open()
+	if err == nil && p.Sole && isPrivate(earlier.handle, uint32(os.Geteuid())) {
+		earlier.remove()
+	} else {
+		closeAll(earlier.handle)
+	}
+	err = os.Mkdir(dir, 0o700)
+	if err != nil {
+		return nil, err
+	}
+	private, err := forTempFiles.open(dir)
+	if err != nil {
+		return nil, err
+	}
+	return keepTempDir(private), nil
+}
