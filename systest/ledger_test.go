@@ -67,7 +67,8 @@ func TestStdioWaiterFailsOnlyIfItsCallerDies(t *testing.T) {
 	}
 	const unnamed = `JOB= sh caller 'eval "$END"' || :` + awaitExit + "lockctl jobs --check"
 	d.expect(1, "its caller has died", "END='kill -9 $$' "+unnamed)
-	d.expect(0, "", "lockctl unreserve --ticket @ticket; END=: "+unnamed)
+	d.expect(1, "its caller has died", "lockctl unreserve --ticket @ticket; END=: "+unnamed)
+	d.expect(0, "", "END='echo 0 >&3; echo release >&3; wait' "+unnamed)
 }
 
 func TestStatusSurvivesAnOutage(t *testing.T) {

@@ -209,16 +209,23 @@ func (j *fateJob) follows(failed *fateJob) (may, must bool) {
 }
 
 // provesEnoughFor is false if the cluster cannot tell the end of a call without a status from a death. Without a
-// name, it never can, so such an end closes only "a call that never ran".
+// name, such an end closes only a lost grant of the same call.
 func (j *fateJob) provesEnoughFor(failed *fateJob) bool {
 	switch {
 	case j.reportsStatus():
 		return true
 	case j.jobName() == "":
-		return !failed.lastHold().hasEndedBadly()
+		mayClose := j.hold().succeeded || j.firstAttempt() == failed.firstAttempt()
+		return mayClose && !failed.lastHold().hasEndedBadly()
 	}
 	mayBeOtherProcess := j.wrapper.sight == noSight
 	return j.releases || !mayBeOtherProcess
+}
+
+// mayCloseInReleasedFormat has the rule of format 15: without a name, any run without a status closes a call that never ran.
+func (j *fateJob) mayCloseInReleasedFormat(failed *fateJob) bool {
+	isBare := j.jobName() == "" && !j.request.Job.Reports && j.lastHold().job != nil
+	return j.host.upgradeAt > 0 && isBare && failed.began.IsZero()
 }
 
 // resultLocks returns the locks for which a success of the call counts: all that it has asked for or got, and those
@@ -327,7 +334,7 @@ func (f *fates) judgeResults(n *judgedJob, all api.Jobs) {
 		isOpen := !j.hasDoneItsWork() && !j.isUnwanted() && j.failsUnder(n.lock)
 		mayRedo := func(r *fateJob) bool {
 			may, _ := r.follows(j)
-			return may && r.hasDoneItsWork()
+			return may && (r.hasDoneItsWork() || r.mayCloseInReleasedFormat(j))
 		}
 		mustRedo := func(r *fateJob) bool {
 			_, must := r.follows(j)
@@ -394,7 +401,7 @@ var unseenEndExcuses = []excuse{
 	{resultsPage, "A run has succeeded if it ends with status 0", func(j *fateJob, _ *holdFate) bool {
 		return j.feignsSuccess() || slices.ContainsFunc(j.charge.later, (*fateJob).feignsSuccess)
 	}},
-	{lockctlPage, "If no server answers, if the command line is invalid, or if the lock rules forbid the lock, only `--within` finds the job", func(j *fateJob, h *holdFate) bool {
+	{lockctlPage, "If no server answers, or if the lock rules forbid the lock, only `--within` finds the job", func(j *fateJob, h *holdFate) bool {
 		wasCutOff := j.task.hindered.affects(j.vanished.Add(-failureReportTime), j.vanished)
 		isGivenBack := h.over && h.ended.Before(j.vanished) && h.cause != schema.CauseProcessGone && h.cause != schema.CauseUndelivered
 		hasLeft := isGivenBack && !j.leftQueue.After(h.ended)
@@ -493,14 +500,6 @@ var alarmExcuses = []excuse{
 	}},
 	{lockctlPage, "unknown. The check fails until a success or a dismissal", func(j *fateJob, h *holdFate) bool {
 		return j.jobName() != "" && !j.reportsStatus() && h.job != nil && !h.succeeded
-	}},
-	{lockctlPage, "Without a name, such a hold closes only the failures of such calls that never ran", func(j *fateJob, _ *holdFate) bool {
-		mayBeOpen := func(r *fateJob) bool {
-			hasStatus := r.reportsStatus() || r.flushFailed
-			hasPromisedStatus := r.began.IsZero() && r.request.Job.Reports
-			return hasPromisedStatus || hasStatus
-		}
-		return j.jobName() == "" && !j.reportsStatus() && slices.ContainsFunc(j.charge.earlier, mayBeOpen)
 	}},
 	{lockctlPage, "The failure is open until the waiter asks again", func(j *fateJob, _ *holdFate) bool {
 		return j.began.IsZero() && j.task.unreachable.affects(j.task.asked, j.vanished)

@@ -40,6 +40,7 @@ func (j *fateJob) askOptions(p *fateProcess) client.Options {
 	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, j.locks(), own.User, !j.reserves()
 	o.Job.Name, o.Job.Arguments = j.givenName(), j.arguments()
 	o.Job.Began = j.task.asked
+	o.Job.Attended = o.Job.Name != "" && j.plan.dice%2 == 0 // a terminal is no excuse for a job with --job
 	switch parent := j.parent; {
 	case parent == nil:
 	case !j.isInner():

@@ -72,7 +72,6 @@ var nearAnswers = []nearCase{
 	near("A run has failed if it ends with another status", "", all(reportedDead, cloned, func(s *scene) { s.h.ended, s.host.away = ago(9), during(11, 0) }),
 		func(s *scene) { s.host.away = during(11, 10) }, func(s *scene) { s.h.ended = ago(10.5) }, func(s *scene) { s.h.succeeded = true }),
 	near("unknown. The check fails until a success", "exec,job", func(*scene) {}, func(s *scene) { s.library = false }),
-	near("Without a name, such a hold closes only", "exec", followsCall(""), followsCall("exec"), func(s *scene) { s.library = false }),
 	near("The failure is open until the waiter asks again", "", all(neverBegan, vanished, func(s *scene) { s.task.unreachable = during(9, 5) }),
 		func(s *scene) { s.task.unreachable = during(90, 80) }, func(s *scene) { s.began = ago(60) }),
 }
@@ -100,12 +99,4 @@ func rivalIsItsReturn(s *scene) {
 
 func shownAs(is schema.Standing) change {
 	return func(s *scene) { s.charge.shown.Standing = is.String() }
-}
-
-// followsCall gives the job an earlier run.
-func followsCall(options string) change {
-	return func(s *scene) {
-		r := s.addJob(s.host.fates, options, 90)
-		r.began, s.charge.earlier = ago(90), []*fateJob{r}
-	}
 }

@@ -13,6 +13,7 @@
 //	             (failures_counted.go has the failures without a ledger)
 //	samejob.go   finds the jobs for which a run counts
 //	calls.go     calls that have ended without a run
+//	refusals.go  the failures of refused command lines
 //	dismiss.go   closes failures for a person, and keeps the mutes
 //	codec.go     the bytes in a snapshot
 //
@@ -59,4 +60,7 @@
 // status, a success or a [schema.Dismiss] closes. The verdict on that run stays unknown. A late status closes no run that has ended
 // after its own, and does not reopen its own closed failure. A cancelled waiter cannot be lost. If a call without a name
 // gives a grant back and counts as a lost waiter, that failure replaces those of its request's earlier grants.
+//
+// From format 16 on, a clean end closes only the lost grants of its own request. A success also closes the refused
+// command lines of its name, whatever its program is, and those under request.RefusedLineLock.
 package jobs

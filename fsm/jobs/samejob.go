@@ -194,6 +194,7 @@ func (k *Clerk) noteCall(lock, user string, run *Run, once bool) {
 // else the zero value.
 func (k *Clerk) closeBySuccess(lock, user string, success *Run) (named schema.JobID) {
 	rs, r := k.results, remedy{bySuccess, success}
+	k.closeRefusals(lock, user, success)
 	if former := success.asWrapper(); former != nil {
 		k.closeBySuccess(lock, user, former)
 	}
@@ -240,8 +241,15 @@ func (k *Clerk) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
 	if k.hasLedger(r.run) && r.run.request != 0 {
 		closed = k.closeFailures(job, remedy{byNewGrant, r.run})
 	}
+	if r.kind == byCleanEnd && k.Format >= formatOnlySuccess {
+		return closed
+	}
 	return k.closeJob(job, r, r.run.repeats) || closed
 }
+
+// formatOnlySuccess is the first format in which a run without a status closes no failure of another call. Even its
+// release proves nothing, because a trap or lockersh --stdio also releases the lock of a killed script.
+const formatOnlySuccess = 16
 
 // closeJob applies a remedy to a job if its last failure was the same work. Each of its lost waiters counts by itself.
 func (k *Clerk) closeJob(job schema.JobID, r remedy, isSameWork func(failure *Run) bool) (closed bool) {

@@ -64,13 +64,13 @@ def _listed_name(uid: int) -> str:
     return _BLANK.sub("_", name) if name != str(uid) else ""
 
 
-def _describe_job(reports: bool, scheduled: bool = False) -> str:
+def _describe_job(reports: bool, monitored: bool = False) -> str:
     """Returns the settings of a LOCK that name the user, and that tell the cluster how to judge a run."""
     listed = _listed_name(os.geteuid()) if hasattr(os, "geteuid") else ""
     text = f"login {listed or _user_name()}\n"
     if not reports:
         return text
-    return f"{text}reports 1\nattended {not scheduled and os.isatty(2):d}\n{_describe_command(_words())}"
+    return f"{text}reports 1\nattended {not monitored and os.isatty(2):d}\n{_describe_command(_words())}"
 
 
 @functools.lru_cache(maxsize=1)

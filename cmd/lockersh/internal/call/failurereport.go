@@ -100,7 +100,13 @@ func (s *Call) ReportFailure(code int, err error) {
 	if len(s.Request.Locks) == 0 && errors.Is(err, client.ErrStale) {
 		s.Request.Locks = []string{request.StaleTicketLock}
 	}
-	if s.Opt.List || s.Opt.Release || s.Outcome.accounted || len(s.Request.Locks) == 0 {
+	switch {
+	case s.Opt.List, s.Opt.Release, s.Outcome.accounted:
+		return
+	case errors.As(err, new(exitcode.Misuse)) && s.Outcome.asker == nil: // after a request, the hold has the status
+		_ = sendInTime(s.sendRefusal)
+		return
+	case len(s.Request.Locks) == 0:
 		return
 	}
 	status, reason := s.DescribeFailure(code, err)
@@ -114,18 +120,25 @@ func (s *Call) ReportFailure(code int, err error) {
 	if s.Files.Log != nil && errors.As(err, new(*job.StartError)) {
 		s.Files.Log.Note(err)
 	}
+	unsent := sendInTime(func(ctx context.Context) error { return s.sendFailure(ctx, uint8(status), reason) })
+	if unsent == nil {
+		s.Outcome.comeBack()
+	}
+}
+
+// sendInTime gives up on a report after FailureReportTime.
+func sendInTime(send func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), FailureReportTime)
 	defer cancel()
 	sent := make(chan error, 1)
 	go func() { // the start of a local server, or a key file that hangs, ignores ctx; the exit ends this goroutine
-		sent <- s.sendFailure(ctx, uint8(status), reason)
+		sent <- send(ctx)
 	}()
 	select {
 	case err := <-sent:
-		if err == nil {
-			s.Outcome.comeBack()
-		}
+		return err
 	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
@@ -138,6 +151,11 @@ func (s *Call) sendFailure(ctx context.Context, status uint8, reason string) (er
 		return err
 	}
 	return l.ReportFailure(ctx, status, reason)
+}
+
+// isWatchedCtrlC is false for a job with --job, because nobody may be watching its terminal.
+func (s *Call) isWatchedCtrlC(sig exitcode.Signalled) bool {
+	return syscall.Signal(sig) == syscall.SIGINT && s.Request.Job.Name == "" && job.HasTerminal()
 }
 
 // DescribeFailure returns the arguments of client.Locker.ReportFailure, or no reason if there is nothing to report.
@@ -161,7 +179,7 @@ func (s *Call) DescribeFailure(code int, err error) (status int, reason string) 
 		return 0, ""
 	case errors.As(err, new(exitcode.Busy)): // --try is a skip, and the server records the end of --timeout
 		return 0, ""
-	case isSignal && (s.Outcome.GaveWay || s.Opt.Success.Has(128+int(sig)) || syscall.Signal(sig) == syscall.SIGINT && job.HasTerminal()):
+	case isSignal && (s.Outcome.GaveWay || s.Opt.Success.Has(128+int(sig)) || s.isWatchedCtrlC(sig)):
 		return 0, "cancelled"
 	case isSignal:
 		return 128 + int(sig), "a signal has ended the wait"

@@ -57,7 +57,7 @@ func Of(err error) int {
 // Exit statuses of lockersh itself. If sysexits(3) has a status for a case, lockersh uses it. Package
 // holder has those for the end of a hold.
 const (
-	Usage        = 64
+	Usage        = request.StatusRefusedLine
 	Unavailable  = holder.StatusUnavailable
 	NoTasks      = threads.ExitStatus
 	CannotCreate = 73
