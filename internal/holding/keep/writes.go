@@ -9,17 +9,12 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
-	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
 // pinPause is the time between two tries to pin a hold before its job starts.
 const pinPause = 500 * time.Millisecond
-
-// parentQuestionTime is how long the start of a guest waits for the question about its parent.
-const parentQuestionTime = 2 * time.Second
 
 // IsWhole reports whether a hold excludes all other jobs from one of its locks.
 func IsWhole(o *client.Options, g client.Grant) bool {
@@ -27,36 +22,11 @@ func IsWhole(o *client.Options, g client.Grant) bool {
 		_, hasAmount := o.Amounts[name]
 		asksForSlots := hasAmount || o.Slots > 0
 		// Take counts names if the locks are no pools. The holder of a whole pool gets numbers too.
-		// The grant of a guest does not say whether its numbers are all: see isUnderWholePool.
+		// The grant of a guest does not say whether its numbers are all.
 		mayBePart := o.Take > 0 || o.Ticket != ""
 		return asksForSlots || mayBePart && len(g.SlotsOf(name)) > 0
 	}
 	return !o.Shared && slices.ContainsFunc(g.Locks, func(name string) bool { return !takesSlots(name) })
-}
-
-// isUnderWholePool reports whether a guest has all the numbers of a parent that has taken a whole pool. Without an
-// answer, it reports true, because the worst result of a needless watch is a lock that stays.
-func isUnderWholePool(ctx context.Context, o *client.Options, l *client.Locker) bool {
-	takesPart := o.Take > 0 || o.Amounts != nil
-	if o.Ticket == "" || takesPart {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, parentQuestionTime)
-	defer cancel()
-	g := l.Grant()
-	return slices.ContainsFunc(g.Locks, func(name string) bool {
-		why, err := l.Why(ctx, name)
-		return err != nil || slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return isWholeWith(h.Hold, why.Lock, g.SlotsOf(name)) })
-	})
-}
-
-// isWholeWith reports whether h is an outermost hold that has the whole lock, with exactly these numbers.
-func isWholeWith(h api.Hold, lock string, numbers []uint32) bool {
-	mode := h.Mode
-	if i := slices.Index(h.Locks, lock); i >= 0 && i < len(h.Modes) {
-		mode = h.Modes[i]
-	}
-	return h.Under == 0 && mode == "exclusive" && slices.Equal(request.NumbersOf(h.Numbers, h.Takes, h.Locks, lock), numbers)
 }
 
 // LacksNode reports whether a server has answered that this host has no node, which would sync after a kill.

@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/internal/conn/seek"
 )
 
-func TestOnlyWholeHoldsAreWatched(t *testing.T) {
+func TestWholeHoldIsToldFromSlotsAndSharedHolds(t *testing.T) {
 	plain := client.Grant{Locks: []string{"a", "b"}}
 	pool := client.Grant{Locks: []string{"a"}, Slots: []uint32{0, 1}}
 	mixed := client.Grant{Locks: []string{"a", "b"}, Slots: []uint32{0}, Takes: []uint32{1, 0}}

@@ -208,20 +208,15 @@ func FuzzResolve(f *testing.F) {
 	})
 }
 
-func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
+func TestOnlyAWriterOfANetworkFileIsFound(t *testing.T) {
 	var w Writers
 	w.Find(os.Getpid()) // a later mount must be noticed
 	export := t.TempDir()
 	put(t, export+"/input", "")
 	host := testfs.New(t, export, t.TempDir())
-	log, err := os.Create(host.Point + "/log")
-	check(t, err)
-	defer log.Close()
-	w.Ignored = []FileID{Streams(int(log.Fd()))[0].ID}
 	for script, want := range map[string]string{
-		`exec sleep 600 <input`:                                     "",
-		`exec sleep 600 3>&1 4>>log`:                                "",
-		`exec sleep 600 3>"$0"`:                                     "",
+		`exec sleep 600 <input`: "",
+		`exec sleep 600 3>"$0"`: "",
 		`mkdir .checkpoint-1; exec sleep 600 >.checkpoint-1/pages`:  "",
 		`exec bash -c 'exec -a lockersh-batch sleep 600' >job.done`: "",
 		`exec sleep 600 >.checkpoint-1.tmp`:                         host.Point + "/.checkpoint-1.tmp",
@@ -230,7 +225,7 @@ func TestOnlyAWriterOfItsOwnFileIsFound(t *testing.T) {
 		`exec unshare -m sh -c 'exec sleep 600 >data'`:              host.Point + "/data",
 	} {
 		cmd := exec.Command("sh", "-c", script, t.TempDir()+"/local")
-		cmd.Dir, cmd.Stdout = host.Point, log
+		cmd.Dir = host.Point
 		check(t, cmd.Start())
 		testwait.Until(t, "the start", func() bool { return procfs.Of(cmd.Process.Pid).Name() == "sleep" })
 		host.Hang()

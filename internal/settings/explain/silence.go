@@ -47,6 +47,8 @@ func pinCause(kind fact.Pin, by string) (reason, option string) {
 		return "its engine cannot pause that container", byLease
 	case strings.HasPrefix(program, "podman"):
 		return inEngine, "podman without sudo, --remote and CONTAINER_HOST" + instead
+	case program == "ssh", program == "kubectl":
+		return "no pause stops its work on another host", "lockersh --failover on the command line" + instead + ", while that work may go on"
 	case strings.HasPrefix(program, "bazel"):
 		return inDaemon, "bazel --batch" + instead
 	case program == "gradle":

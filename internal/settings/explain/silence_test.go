@@ -50,6 +50,7 @@ func TestAdviceGivesTheSafeWayFirstAndThePriceOfOthers(t *testing.T) {
 		"docker run in place of docker exec$":                           {Hold: api.Hold{Pinned: true, PinnedBy: DockerExec + " (7)"}},
 		"exec in db.*docker run in place":                               {Hold: api.Hold{Pinned: true, PinnedBy: DockerExec + " in db"}},
 		"; bazel --batch would":                                         {Hold: api.Hold{Pinned: true, PinnedBy: "bazelisk (7)"}},
+		"; lockersh --failover on the command line would":               {Hold: api.Hold{Pinned: true, PinnedBy: "ssh (7)"}},
 		"; gradle --no-daemon would":                                    {Hold: api.Hold{Pinned: true, PinnedBy: "gradle (7)"}},
 		"; podman without sudo, --remote":                               {Hold: api.Hold{Pinned: true, PinnedBy: "podman (7)"}},
 		"^the hold of an inner call is pinned by writes.*not fail over": {Hold: api.Hold{Failover: 1000}, PartPinnedBy: WritesTo("/nfs")},

@@ -18,7 +18,7 @@ start_loops() {
 
 start_idle() {
 	job "$cell.$1" "$1" "/nfs$version/$cell" LOCKERD_CRIU=/run/grant/criu-for-users sh -c "exec lockersh --lock $cell --failover 20s \
-		--checkpoint saved --checkpoint-every 1 -- sh -c 'until [ -e /common/home/$cell.end ]; do sleep 2; done' >>log 2>&1"
+		--checkpoint saved --checkpoint-every 1 -- sh -c 'until [ -e /common/home/$cell.end ]; do sleep 2; done' >>/common/home/$cell.log 2>&1"
 }
 
 finish_loop() {
@@ -53,15 +53,15 @@ step_checkpoint() {
 		within 300 ended "$cell.w1" || abort "$cell does not end on w1"
 		within 60 is_connected || abort "w1 is not back"
 
-		# A job that writes nothing but its checkpoints fails over without any option.
+		# A job that writes nothing to NFS but its checkpoints fails over without any option.
 		cell=idle-$version
 		folder "$cell" "$cell/saved"
 		start_idle w1
-		within 200 compgen -G "/export/$cell/saved/*.3.ckpt" >/dev/null || abort "there is no third checkpoint: $(<"/export/$cell/log")"
+		within 200 compgen -G "/export/$cell/saved/*.3.ckpt" >/dev/null || abort "there is no third checkpoint: $(<"/common/home/$cell.log")"
 		start_idle w2
 		sleep 2
 		isolate w1
-		within 300 grep -q 'continues from' "/export/$cell/log" || wrong "$cell is pinned by its checkpoints: $(on s1 lockctl why "$cell")"
+		within 300 grep -q 'continues from' "/common/home/$cell.log" || wrong "$cell is pinned by its checkpoints: $(on s1 lockctl why "$cell")"
 		touch "/common/home/$cell.end"
 		rejoin w1
 		within 300 ended "$cell.w1" || abort "$cell does not end on w1"

@@ -25,6 +25,7 @@ start_writer() {
 	case $way:$lock in
 	log:lockersh*) lock=${lock/--lock/--log f --lock} ;;
 	log:* | silent:*) command+=" >>f 2>&1" ;;
+	output:*) command+=" >>f" ;;
 	outer-flock:*) command="flock f $command" ;;
 	esac
 	job "$cell.$1" "$2" "/nfs$version/$cell" sh -c "exec $lock $command"
@@ -87,11 +88,17 @@ step_failover() {
 
 step_failover-plain() {
 	locker='lockersh --lock NAME --'
+	ways+=(output)
 	lose_host
-	ways=(open append)
+	ways=(open append log silent output)
 	each has_stayed
-	ways=(log silent)
-	each has_moved
+}
+
+step_failover-slots() {
+	ways=(append output)
+	locker='lockersh --lock NAME --slots 1 --'
+	lose_host
+	each has_stayed
 }
 
 step_failover-accepted() {

@@ -118,13 +118,3 @@ func FlushFailure(cause error) string {
 }
 
 const WritesPending = "the file server has not confirmed all writes; they may still arrive, and damage the next holder's files"
-
-// Outputs returns the value of work.Job.Outputs.
-func (f Set) Outputs() (ids []netfs.FileID) {
-	for _, s := range f.Streams {
-		if s.Writes {
-			ids = append(ids, s.ID)
-		}
-	}
-	return ids
-}

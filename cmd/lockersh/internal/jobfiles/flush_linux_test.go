@@ -30,6 +30,7 @@ func TestLockProtectsSharedFiles(t *testing.T) {
 	const (
 		begun   = ` & job=$!; await test -e in; `
 		pins    = `why | grep -c "pinned by writes to $PWD/nfs"; `
+		pinned  = begun + `await says pinned; ` + pins
 		risks   = `await says "late writes to $PWD/nfs"; ` + pins
 		finish  = `>end; wait $job; echo $?; `
 		writer  = `"exec 3>nfs/data; $WORK"`
@@ -77,7 +78,7 @@ print(subprocess.call(sys.argv[1:]))' >lease
 
 		{"pin from the start", `lockersh --lock $A --slots 2 --files nfs/new "$WORK"` + begun + pins + finish, "1 0"},
 		{"local files", `lockersh --lock $A --files export "$WORK"` + begun + pins + finish, "0 0"},
-		{"writer", `lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
+		{"writer", `lockersh --lock $A ` + writer + pinned + finish, "1 0"},
 		{"pin outlasts the file and lockersh", `lockersh --lock $A "(until test -e close; do sleep 0.05; done 3>nfs/data; $WORK); :" &
 			await says pinned; >close; await test -e in; kill -9 $!; await says 'kept by'; ` + pins + `>end`, "1"},
 		{"a further mount", `lockersh --lock $A "exec 3>nfs/data; until test -e more; do sleep 0.05; done; exec 3>nfs2/data; $WORK" & job=$!
@@ -89,19 +90,22 @@ print(subprocess.call(sys.argv[1:]))' >lease
 			why | grep -c 'run sync'; resume; wait $job; echo $?; lockersh --lock $A echo free; done`, "0 143 free 0 137 free"},
 		{"a cancelled writer visits no other mount", `lockersh --lock $A "exec sleep 600 3>nfs2/data" 2>said & job=$!
 			await says pinned; hang; kill $job; wait $job; echo $?; holds; resume`, "143 0"},
-		{"streams", `lockersh --lock $A "$WORK" >nfs/out 2>nfs/err` + begun + looked + pins + finish, "0 0"},
-		{"slots", `lockersh --lock $A --slots 2 ` + writer + begun + looked + pins + finish, "0 0"},
-		{"whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
-		{"guest of a whole pool", `lockctl slots $A 2 >&2; lockersh --lock $A --guests ` + guest + writer + begun + `await says pinned; ` + pins + finish + `>over`, "1 0"},
-		{"guest of slots", `lockersh --lock $A --slots 2 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
-		{"guest of a part", `lockctl slots $A 2 >&2; lockersh --lock $A --guests -- lockersh --ticket env --take 1 --guests ` + guest + writer + begun + looked + pins + finish + `>over`, "0 0"},
+		{"output alone", `lockersh --lock $A "$WORK" >>nfs/out` + pinned + finish, "1 0"},
+		{"output and errors", `lockersh --lock $A "$WORK" >>nfs/out 2>&1` + pinned + finish, "1 0"},
+		{"log alone", `lockersh --lock $A --log nfs/log "$WORK"` + pinned + finish, "1 0"},
+		{"log of a stopped lockersh", `lockersh --lock $A --failover 8 --log nfs/log "$WORK"` + begun + `kill -STOP $job; await says pinned; kill -CONT $job; ` + pins + finish, "1 0"},
+		{"input and local output", `>nfs/input; lockersh --lock $A "$WORK" <nfs/input >out 2>&1` + begun + looked + pins + finish, "0 0"},
+		{"accepted risk of a log", `lockersh --lock $A --accept-late-writes --log nfs/log "$WORK"` + begun + risks + finish, "0 0"},
+		{"slots", `lockersh --lock $A --slots 2 ` + writer + pinned + finish, "1 0"},
+		{"guest of slots", `lockersh --lock $A --slots 2 --guests ` + guest + writer + pinned + finish + `>over`, "1 0"},
+		{"guest of a part", `lockctl slots $A 2 >&2; lockersh --lock $A --guests -- lockersh --ticket env --take 1 --guests ` + guest + writer + pinned + finish + `>over`, "1 0"},
 		{"the node learns the file system", `ln -s nfs link; WHY="$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill (file system $(mountpoint -d nfs))'"
 			for terms in --failover=off --exec --hold=1h --failover=1h '--lease=1h --accept-late-writes'; do lockersh --lock $A --files export --files link/new $terms "$WHY"; done; :`, "1 1 1 1 0"},
 		{"accepted late writes", `for terms in --failover=off --exec; do lockersh --lock $A --files nfs --accept-late-writes $terms "$LOCKCTL --admin ` + admin + ` why $A | grep -c '[a]fter a kill'"; done
 			(await grep -qs granted events; why | grep -c 'after a kill' >count) | lockersh --lock $A --stdio --files nfs --accept-late-writes >events; cat count`, "0 0 0"},
 		{"a script without a release", `sh -c 'lockersh --lock $A --files nfs --for $$; '"$WORK"` + begun + `why | grep -c 'after a kill'; ` + finish + `lockersh --lock $A echo free`, "1 0 free"},
-		{"shared", `lockersh --lock $A --shared ` + writer + begun + looked + pins + finish, "0 0"},
-		{"failover", `lockersh --lock $A --failover 1h ` + writer + begun + `await says pinned; ` + pins + finish, "1 0"},
+		{"shared", `lockersh --lock $A --shared ` + writer + pinned + finish, "1 0"},
+		{"failover", `lockersh --lock $A --failover 1h ` + writer + pinned + finish, "1 0"},
 		{"accepted risk", `lockersh --lock $A --accept-late-writes ` + writer + begun + risks + `lockctl jobs $A | grep -ci warn; ` + finish, "0 0 0"},
 		{"lease", `lockersh --lock $A --lease 1h --files nfs echo ran; echo $?
 			lockersh --lock $A --lease 1h --accept-late-writes --files nfs "$WORK"` + begun + risks + finish, "64 0 0"},

@@ -37,6 +37,26 @@ func TestOnlyAChoiceAcceptsLateWrites(t *testing.T) {
 	}
 }
 
+func TestOnlyTheCommandLineChoosesFailover(t *testing.T) {
+	at := site{goos: "linux"}
+	at.Lockersh = []clientconfig.Default{{Name: "failover", Value: "5m"}}
+	for args, want := range map[string]bool{
+		"":                                     false,
+		"--checkpoint /ckpt":                   false,
+		"--ignore-defaults --checkpoint /ckpt": false,
+		"--failover 5m":                        true,
+		"--ignore-defaults --failover 5m":      true,
+	} {
+		s, err := at.read(strings.Fields(args + " --lock a true"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s.ChoseFailover != want {
+			t.Errorf("%q: got %v", args, s.ChoseFailover)
+		}
+	}
+}
+
 func TestNoLeaseDefeatsAPinUnasked(t *testing.T) {
 	const refused = -1
 	for _, c := range []struct {

@@ -9,7 +9,6 @@ import (
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
-	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -23,9 +22,10 @@ type Will struct {
 	PID     int // the process that the hold names
 	Slots   []uint32
 	Takes   []uint32
-	Outputs []netfs.FileID   // see Job
 	Seen    *fact.Writes     // see Job.SeenWrites
 	Clients []handoff.Client // see Job.FollowClients
+
+	AcceptsRemoteWork bool // see Job
 
 	Since, Limit, Once, Notice time.Duration
 	Docker                     *docker.Setup // nil without a relay
@@ -43,8 +43,8 @@ func (w *Will) Open() keep.Adoption {
 
 // Job returns the work of the shepherd. processes is nil if the command was never started.
 func (w *Will) Job(processes *job.Job) *Job {
-	j := &Job{Job: processes, Outputs: w.Outputs}
-	j.seenWrites.all.Store(w.Seen)
+	j := &Job{Job: processes, AcceptsRemoteWork: w.AcceptsRemoteWork}
+	j.ExpectWrites(w.Seen)
 	if w.Docker != nil {
 		j.Containers = &Containers{Setup: *w.Docker}
 	}

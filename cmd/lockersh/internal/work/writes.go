@@ -39,12 +39,16 @@ func (j *Job) lookForWriters(writers *netfs.Writers) {
 	if path != "" {
 		j.seenWrites.add(fact.Writes{Kind: fact.WritesSeen, Path: path, Mounts: mounts})
 	}
-	path = cmp.Or(path, j.Memo())
+	path = j.SeenWrites().Path
 	if found != nil && path != "" {
 		j.writesFound.Store(nil)
 		*found <- path
 	}
 }
+
+// ExpectWrites takes the writes that are known before the first look, or nil. A look would miss the file of --log,
+// which only the copier has open.
+func (j *Job) ExpectWrites(w *fact.Writes) { j.seenWrites.all.Store(w) }
 
 // seenWrites passes the results of all looks from [Job.Watch] to [Job.NoteMounts].
 type seenWrites struct {
