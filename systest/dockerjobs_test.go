@@ -189,10 +189,9 @@ func TestAKilledClientWithoutANode(t *testing.T) {
 setsid lockersh --grace 1 --lock $1 "$run --name left job sh /w/work left; true" 2>log &
 await sh -c 'test -e left && lockctl why client | grep "includes a container"'
 kill -KILL -$!
-await grep 'is not released' log
+await sh -c 'lockctl why client | grep "container left"'
 if lockersh --lock $1 --timeout $2 true; then fail 'the lock is held'; fi
 docker stop left
-$(grep -o 'lockctl break [^;]*' log)
 lockersh --lock $1 --timeout 30 true`, "client", (2*failoverTime).String())))
 }
 

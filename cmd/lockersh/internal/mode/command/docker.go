@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
@@ -41,7 +40,7 @@ func (s commandCall) planRelay(j *job.Job) (*work.Containers, error) {
 }
 
 // followClients lets the holder keep the lock for the containers that no relay knows: see work.Job.FollowClients.
-func followClients(front *keep.Frontend, _ *client.Locker, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
+func followClients(front *keep.Frontend, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
 	front.Errands = append(front.Errands, j.FollowClients(inherited, hold.NoteOutside, bequeath))
 }
 

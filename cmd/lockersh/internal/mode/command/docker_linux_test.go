@@ -67,7 +67,7 @@ told() { grep -c "$1" said; }
 	connect := fmt.Sprintf("lockctl() { %s --admin %s \"$@\"; }\n", lockctl, admin)
 	for i, c := range []struct{ name, script, out string }{
 		{"all are killed at once", script + `kill -KILL -$job` + stays, "75 free"},
-		{"the client exits in a broken pipe", `export ON_TERM='exit 1'; ` + script + `kill -TERM -$job; wait $job` + stays, "75 free"},
+		{"the client exits in a broken pipe", `export ON_TERM='exit 1'; ` + script + `kill -TERM -$job; wait $job` + stays + `; told lockersh; true`, "75 free 0"},
 		{"the script ends with the status of its client", `start './docker run image; exit $?'; noted; kill -KILL $(cat pid)` + stays, "75 free"},
 		{"lockersh kills the client", `start --kill-rest --grace 0.1 './docker run image; true'; noted; kill $job` + stays, "75 free"},
 		{"exec exits at a signal", `export ON_TERM='exit 0'; start --verbose './docker exec box; true'; noted; kill -TERM -$job
