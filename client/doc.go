@@ -24,7 +24,7 @@
 // Test the error with errors.Is:
 //
 //   - [ErrBusy] means that another holder has the lock.
-//   - [ErrSkipped] means that another run of the schedule does the work. If that run has failed,
+//   - [ErrSkipped] means that another run of the schedule has done the work. If that run has failed,
 //     you get another error.
 //   - [ErrLost] means that the hold has ended before the work did.
 //

@@ -48,8 +48,8 @@ var (
 	// id has replaced this one.
 	ErrSuperseded = errors.New("another request with the same owner and request id has replaced this one")
 
-	// ErrSkipped is returned by Lock with Options.Once when another run has done the work, or is
-	// doing it. If that run has ended without a success, the error is a [*RunFailedError] instead.
+	// ErrSkipped is returned by Lock with Options.Once when another run has done the work. With Options.Try,
+	// that run may still be going on. If that run has ended without a success, the error is a [*RunFailedError] instead.
 	ErrSkipped = errors.New("skipped")
 
 	// ErrReplaced is returned by Lock with Options.Newest. The error's text names the successor.

@@ -204,7 +204,7 @@ func TestSimulatedScheduleRunsOncePerFiring(t *testing.T) {
 // runOnce does what lockersh --once does. If its node dies, it asks another one.
 func (c *chaos) runOnce(host string, rng *rand.Rand, window time.Duration, job func()) {
 	a := schema.Acquire{Owner: fmt.Sprint(host, "_", rng.Uint32()), ID: schema.RequestID{1}, Locks: []string{"nightly"}, Block: true}
-	a.Once = schema.Millis(window.Milliseconds())
+	a.User, a.Once = "cron", schema.Millis(window.Milliseconds())
 	var fence schema.Fence
 	for began := time.Now(); fence == 0; time.Sleep(20 * time.Millisecond) {
 		a.Turn, a.Age = a.Turn+1, schema.Millis(time.Since(began).Milliseconds())

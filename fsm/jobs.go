@@ -73,7 +73,8 @@ func requestOf(c *schema.GiveUp) schema.Acquire {
 	}
 }
 
-// failCall is giveUp for a request with a Call. Unless the waiter is lost, each failure has an EventWithdrawn.
+// failCall is giveUp for a request with a Call. Unless the waiter is lost, each failure has an EventWithdrawn. A call that
+// only waits for the result of a run cannot fail.
 func (m *Machine) failCall(c schema.GiveUp) schema.Result {
 	if c.Lost {
 		reason := reasonCutOff
@@ -91,6 +92,10 @@ func (m *Machine) failCall(c schema.GiveUp) schema.Result {
 	var w *schema.Wait
 	switch {
 	case c.Exit == schema.ExitNotRun:
+		return schema.Result{}
+	case cl != nil && cl.wait != nil && m.awaitsResult(cl.wait):
+		m.endWait(cl, schema.EventWithdrawn, schema.CauseUndelivered)
+		m.grantWaiters()
 		return schema.Result{}
 	case cl != nil && cl.wait != nil:
 		w, c.Waited = cl.wait, cl.wait.Waited(m.ago(0))
@@ -113,8 +118,15 @@ func (m *Machine) needsNoReport(c *schema.GiveUp) bool {
 	if m.jobClerk().HasFailure(c) {
 		return true
 	}
-	_, skipped := m.ranFor(new(requestOf(c)), m.ago(c.Waited))
-	return skipped && c.Exit != schema.ExitUnknown && !m.hasUnusedGrant(c)
+	a, age, isReported := requestOf(c), c.Waited, c.Exit != schema.ExitUnknown
+	if m.format < schema.FormatOnceResults {
+		return isReported && m.isCovered(a, m.ago(age)) && !m.hasUnusedGrant(c)
+	}
+	if !isReported { // a node counts only its own part of the wait
+		age += schema.Millis(c.Call.Age)
+	}
+	a.ImpliedName = c.ImpliedName
+	return m.isCovered(a, m.ago(age)) && !m.hasUnusedGrant(c)
 }
 
 // hasUnusedGrant reports whether the lock's holder is the failed call itself. A failure comes before the release, and
@@ -149,7 +161,7 @@ func (m *Machine) hasReturned(c *schema.GiveUp) bool {
 func (m *Machine) loseWaiter(cl *claim, cause schema.Cause) {
 	w := cl.wait
 	m.endWait(cl, schema.EventWithdrawn, cause)
-	if w.Request.Call.Stated() {
+	if w.Request.Call.Stated() && !m.awaitsResult(w) {
 		m.jobClerk().NoteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonCutOff)
 	}
 }
@@ -158,8 +170,13 @@ func (m *Machine) loseWaiter(cl *claim, cause schema.Cause) {
 // reports the failure, because that client may be dead.
 func (m *Machine) refuseWaiter(w *schema.Wait, cause schema.Cause, by string) {
 	m.dismiss(w, cause, by)
-	if m.format >= schema.FormatDeaths && w.Request.Call.Stated() {
-		m.jobClerk().NoteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonRefused)
+	m.noteRefused(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0))), w, cause)
+}
+
+// noteRefused counts a refused call as lost. w is its waiter, or nil.
+func (m *Machine) noteRefused(c schema.GiveUp, w *schema.Wait, cause schema.Cause) {
+	if m.format >= schema.FormatDeaths && c.Call.Stated() {
+		m.jobClerk().NoteLost(&c, w, cause, reasonRefused)
 	}
 }
 

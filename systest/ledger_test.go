@@ -74,7 +74,7 @@ func TestStdioWaiterFailsOnlyIfItsCallerDies(t *testing.T) {
 func TestStatusSurvivesAnOutage(t *testing.T) {
 	d, n := newLedgerDesk(t)
 	var jobs []*shellRun
-	for lock, options := range map[string]string{"plain": "--once 1h", "retried": "--once 1h --once-retry --lease 5m", "late": ""} {
+	for lock, options := range map[string]string{"plain": "--job plain --once 1h", "retried": "--job retried --once 1h --once-retry --lease 5m", "late": ""} {
 		jobs = append(jobs, d.shell().start("MARK=$PWD/"+lock+" lockersh --lock "+lock+" "+options+" "+holdUntilEnd+" 2>&1 | cat"))
 		d.eventually("up", "ls")
 		d.expect(0, "", "rm up")
@@ -89,9 +89,9 @@ func TestStatusSurvivesAnOutage(t *testing.T) {
 	defer d.shell().run("kill -KILL" + lateCourier)
 	d.expect(0, "^/\n$", "for pid in"+lateCourier+"; do readlink /proc/$pid/cwd; done")
 	must(t, n.Start())
-	d.expect(0, "^$", "lockersh --lock retried --once 1h --once-retry echo again")
+	d.expect(0, "^$", "lockersh --lock retried --job retried --once 1h --once-retry echo again")
 	d.expect(0, "", "lockersh --lock late --timeout 60 true; kill -CONT"+lateCourier)
 	d.eventually("^OK: 0 of 3", "lockctl jobs --check")
-	d.expect(0, "^$", "lockersh --lock plain --once 1h --once-retry echo again")
+	d.expect(0, "^$", "lockersh --lock plain --job plain --once 1h --once-retry echo again")
 	d.eventually(`^2\n$`, "lockctl history late | grep -c 'exit 0'")
 }

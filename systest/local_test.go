@@ -220,7 +220,7 @@ func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
 		if int(u.localServers()[0].PID) != server.Process.Pid {
 			return errors.New("another server has the hold")
 		}
-		u.start(nil, "lockersh --local --lock nightly --once 1h true").want(0, "")
+		u.start(nil, "lockersh --local --lock nightly --job nightly --once 1h true").want(0, "")
 		time.Sleep(4 * time.Second)
 		if strings.Contains(server.output(), "stopping") {
 			t.Errorf("the server has ended during a hold:\n%s", server.output())
@@ -228,7 +228,7 @@ func TestIdleLocalServerEndsAndKeepsItsData(t *testing.T) {
 		return nil
 	})
 	server.want(0, `(?s).*stopping: reason="it has been idle for 2s".*`)
-	u.start(nil, "lockersh --local --lock nightly --once 1h echo twice").want(0, "")
+	u.start(nil, "lockersh --local --lock nightly --job nightly --once 1h echo twice").want(0, "")
 }
 
 func TestLocalSaysWhyItHasNoServer(t *testing.T) {

@@ -44,20 +44,20 @@ func TestSkippedCallFailsOnlyForAFileThatTheRunMayHaveWritten(t *testing.T) {
 	skip("--lock a --job a", "/mnt/unknown", 73)
 	skip("--lock a --job other", "/mnt", 73)
 
-	u.start(there, "lockersh --lock failed --once 1h 'exit 3'").want(3, "")
-	skip("--lock failed", "/mnt", 3)
+	u.start(there, "lockersh --lock failed --job failed --once 1h 'exit 3'").want(3, "")
+	skip("--lock failed --job failed", "/mnt", 3)
 
 	for at, status := range map[*farm.Node]int{here: 73, there: 0} {
-		for _, options := range []string{"--lock running-" + at.Name + " --once 1h", "--lock busy-" + at.Name} {
+		for _, options := range []string{"--lock running-" + at.Name + " --job running --once 1h", "--lock busy-" + at.Name} {
 			_, end := u.hold(at, options)
 			skip(options+" --try --busy-status 0", "/mnt", status)
 			end()
 		}
 	}
 
-	run(there, "--lock forgotten --once 1h")
+	run(there, "--lock forgotten --job forgotten --once 1h")
 	u.start(there, "for i in $(seq 10); do lockersh --lock forgotten true; done").want(0, "")
-	skip("--lock forgotten", "/mnt", 73)
+	skip("--lock forgotten --job forgotten", "/mnt", 73)
 
 	u.start(here, "mkdir /var/lib/nfs; echo '/mnt *(rw)' >/var/lib/nfs/etab").want(0, "")
 	skip("--lock a --job a", "/mnt", 73)

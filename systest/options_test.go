@@ -20,9 +20,9 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 	test := func(name string, run func(u *user)) { t.Run(name, func(t *testing.T) { run(newUser(t, f)) }) }
 
 	test("once", func(u *user) {
-		u.start(c, "lockersh --lock once --once 1h 'echo ran; exit 3'").want(3, "ran\n")
-		u.start(a, "lockersh --lock once --once 1h echo twice").want(3, "lockersh: skipped: .* has failed with status 3\n")
-		u.start(b, "lockersh --lock once --once 1h --verbose echo twice").want(3, "lockersh: skipped: "+owner(c)+" .*\n")
+		u.start(c, "lockersh --lock once --job once --once 1h 'echo ran; exit 3'").want(3, "ran\n")
+		u.start(a, "lockersh --lock once --job once --once 1h echo twice").want(3, "lockersh: skipped: .* has failed with status 3\n")
+		u.start(b, "lockersh --lock once --job once --once 1h --verbose echo twice").want(3, "lockersh: skipped: "+owner(c)+" .*\n")
 		u.start(b, "lockersh --lock once echo by hand").want(0, "by hand\n")
 		u.start(c, "lockctl runs once").want(0, fmt.Sprintf(`HOST .*\n%s\S* +20\S+ \S+ +\S+s +0 +- +\d+ +\S+_ann +-\n%s\S* .* 3 +yes +\d+ .*\n`, b.Hostname(), c.Hostname()))
 		u.start(a, "lockersh --lock typo --once 1h -- ./none").want(127, ".*\n")
@@ -32,17 +32,17 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		_, end := u.hold(a, "--lock undone")
 		broken := u.start(a, "echo '#!/none' >broken; chmod +x broken; lockersh --lock undone --once 1h -- ./broken")
 		u.until(a, "lockctl why undone", "(?s)PLACE.*\n1 ")
-		stopped := u.start(b, "exec lockersh --lock undone --once 1h echo stopped")
+		stopped := u.start(b, "exec lockersh --lock undone --job undone --once 1h echo stopped")
 		u.until(a, "lockctl why undone", "(?s)PLACE.*\n2 ")
 		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGSTOP))
-		runner := u.start(c, "lockersh --lock undone --once 1h 'echo ran; until [ -e end ]; do sleep 0.1; done'")
+		runner := u.start(c, "lockersh --lock undone --job undone --once 1h 'echo ran; until [ -e end ]; do sleep 0.1; done'")
 		u.until(a, "lockctl why undone", "(?s)PLACE.*\n3 ")
 		end()
 		broken.want(127, "lockersh: .*\n")
 		runner.shows("ran\n")
 		must(u.t, syscall.Kill(-stopped.Process.Pid, syscall.SIGCONT))
-		stopped.want(0, "") // --once makes it skip its command, although runner's command still runs
 		u.start(a, "touch end").want(0, "")
+		stopped.want(0, "")
 		runner.want(0, "ran\n")
 	})
 	test("once with a retry", func(u *user) {

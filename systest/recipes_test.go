@@ -192,13 +192,14 @@ func TestRecipesMailTheOutputOfTheirOwnJob(t *testing.T) {
 	}
 }
 
-func TestOnlyARerunWithOnceCountsForTheWindow(t *testing.T) {
+func TestRepairByHandAndRetryBothReplaceAFailedResult(t *testing.T) {
 	d := newResultsDesk(t)
 	const job, once = "lockersh --lock bill --job bill ", "--once 11h "
 	d.expect(3, "^$", job+once+"'exit 3'")
-	d.expect(0, "^repaired\n$", job+"echo repaired")
 	d.expect(3, "has failed with status 3\n$", job+once+"echo again")
-	d.expect(0, "^rerun\n$", job+once+"--once-retry echo rerun")
+	d.expect(4, "^rerun\n$", job+once+"--once-retry 'echo rerun; exit 4'")
+	d.expect(4, "has failed with status 4\n$", job+once+"echo again")
+	d.expect(0, "^repaired\n$", job+"echo repaired")
 	d.expect(0, "^$", job+once+"echo again")
 	d.expect(0, "^$", job+once+"--once-retry echo again; lockctl jobs --check --quiet")
 }

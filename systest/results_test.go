@@ -55,7 +55,7 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 		status int
 	}{{"--log start -- ./none", 127}, {"--log start -- ./plain", 126}, {"--log start -- not-in-path", 127}, {"--exec -- ./none", 127}, {"--exec -- not-in-path", 127}} {
 		name := fmt.Sprint("start", i)
-		u.start(agent, "lockersh --once 1h --lock "+name+" "+c.call).want(c.status, "lockersh: cannot run .*\n$")
+		u.start(agent, "lockersh --once 1h --job start --lock "+name+" "+c.call).want(c.status, "lockersh: cannot run .*\n$")
 		u.start(server, "lockctl jobs --check "+name).want(1, fmt.Sprintf(`(?s)NOT OK: .* FAILED +0 +0 +(not started, )?exit %d .*`, c.status))
 		u.start(server, "lockctl runs "+name).want(0, fmt.Sprintf(`HOST .*\n.* %d +[-0] .*\n$`, c.status))
 		if c.call == "--log start -- not-in-path" { // it takes no hold
@@ -64,8 +64,8 @@ func TestFailedJobsAndTheirLastLinesAreFoundFromAnotherHost(t *testing.T) {
 		} else if strings.HasPrefix(c.call, "--log") {
 			u.start(server, "lockctl logs "+name).want(0, "lockctl: .*\nlockersh: cannot run .*\n$")
 		}
-		u.start(server, "lockersh --once 1h --lock "+name+" echo ran").want(0, "ran\n")
-		u.start(agent, "lockersh --once 1h --lock "+name+" -- not-in-path").want(127, "lockersh: cannot run .*\n$")
+		u.start(server, "lockersh --once 1h --job start --lock "+name+" echo ran").want(0, "ran\n")
+		u.start(agent, "lockersh --once 1h --job start --lock "+name+" -- not-in-path").want(127, "lockersh: cannot run .*\n$")
 		u.start(server, "lockctl jobs "+name).want(0, `(?s).* 1 of 2 failed\n.*`)
 	}
 	u.start(agent, "for i in 1 2; do lockersh --lock again --once 1h --once-retry false; done; lockctl jobs again").want(0, `(?s).*again +FAILED +0 .*`)

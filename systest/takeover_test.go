@@ -86,7 +86,7 @@ func loseJobHosts(t *testing.T) {
 		out, _ := exec.Command(lockctl, "--admin", y.Nodes[0].Admin(), "why", "tried").CombinedOutput()
 		return matches(string(out), "the failover time has passed")
 	})
-	y.start("b3", "unwanted", "--once", "1h").wantStatus(0)
+	y.start("b3", "unwanted", "--once", "1h").wantStatus(76) // it gets no result, and leaves the lock to the silent job
 	try := y.start("b3", "tried", "--try")
 	try.awaitSteps(1)
 	y.heal("a2", "b2")

@@ -70,10 +70,51 @@ func (j *fateJob) repeats(r *fateJob) bool {
 	return j.request.Once > 0 && j.sharesScheduleWith(r) && !r.began.IsZero() && r.fence() < j.fence()
 }
 
-// sharesScheduleWith reports whether a run of r makes the call skip.
+// sharesScheduleWith reports whether a run of r keeps the call from running.
 func (j *fateJob) sharesScheduleWith(r *fateJob) bool {
 	mayBeSameJob := j.givenName() == "" || r.givenName() == "" || j.givenName() == r.givenName()
 	return r.request.Once > 0 && mayBeSameJob
+}
+
+// isSameOnceJob reports whether a run of r, which shares the schedule, does the work of the call.
+func (j *fateJob) isSameOnceJob(r *fateJob) bool {
+	bothNamed := j.givenName() != "" && r.givenName() != ""
+	return bothNamed || j.user() == r.user() && j.request.Command == r.request.Command && j.usesDo() == r.usesDo()
+}
+
+// hasNewOnceRules is false if the call may have had its answer in the format of the last release.
+func (j *fateJob) hasNewOnceRules() bool {
+	since := j.host.onceResultsSince
+	return !since.IsZero() && j.task.asked.After(since)
+}
+
+// mayBeSkippedBy is true for any job that shares the schedule if its run may have ended before the upgrade.
+func (j *fateJob) mayBeSkippedBy(r *fateJob) bool {
+	return j.sharesScheduleWith(r) && (j.isSameOnceJob(r) || !r.hasNewOnceRules())
+}
+
+// awaitsResult reports whether a skip must tell the call how the run has ended.
+func (j *fateJob) awaitsResult() bool { return !j.request.Try && j.hasNewOnceRules() }
+
+// isToldOfSuccess reports whether the call was skipped with the status 0.
+func (j *fateJob) isToldOfSuccess() bool { return errors.Is(j.charge.refusal, client.ErrSkipped) }
+
+// mayReportSuccess is true for finished work, and for a command that has obeyed a signal with the status 0.
+func (j *fateJob) mayReportSuccess() bool {
+	return j.hasSucceeded() || j.lastHold().succeeded || j.signalled && j.work.obeyed
+}
+
+// mayLackSuccess is false while a run goes on in contact, and after the table has taken its success.
+func (j *fateJob) mayLackSuccess() bool {
+	h := j.lastHold()
+	isSuccess := h.succeeded && h.cause == schema.CauseOwner
+	return h.over && !isSuccess || h.endedBySuspension || !j.undisturbed()
+}
+
+// repairs reports whether a job without --once may have made up for the run of r.
+func (j *fateJob) repairs(r *fateJob) bool {
+	isLater := r.lastHold().job != nil && r.lastHold().Fence < j.lastHold().Fence
+	return j.request.Once == 0 && isLater && j.jobName() == r.jobName() && j.user() == r.user() && j.mayReportSuccess()
 }
 
 // repeatExcuses let a job with --once follow the run of its charge.
@@ -296,14 +337,33 @@ var refusalExcuses = []excuse{
 	{lockershPage, "[skip the command](#once-per-schedule) if another run began within this time", func(j *fateJob, _ *holdFate) bool {
 		return j.isRefusedWith(client.ErrSkipped) && j.hasRival(func(r *fateJob) bool {
 			grantCounts := !j.request.Retry && (r.granted || !r.began.IsZero())
-			return j.sharesScheduleWith(r) && (r.finished || grantCounts)
+			switch {
+			case !j.mayBeSkippedBy(r):
+				return false
+			case !j.awaitsResult():
+				return r.finished || grantCounts
+			case j.isToldOfSuccess():
+				return r.mayReportSuccess()
+			}
+			return grantCounts && r.mayLackSuccess()
+		})
+	}},
+	{"guides/once.md", "Its success satisfies the check, and counts as the result of the failed run", func(j *fateJob, _ *holdFate) bool {
+		return j.isToldOfSuccess() && j.hasRival(func(r *fateJob) bool {
+			return j.mayBeSkippedBy(r) && r.hasRival(func(repair *fateJob) bool { return repair.repairs(r) })
+		})
+	}},
+	{statusesPage, "`--once` has met the run of [another program or user]", func(j *fateJob, _ *holdFate) bool {
+		return j.request.Once > 0 && j.isRefusedWith(client.ErrRefused) && j.hasRival(func(r *fateJob) bool {
+			return j.sharesScheduleWith(r) && !j.isSameOnceJob(r) && r.lastHold().job != nil
 		})
 	}},
 	{lockershPage, "A run counts from the grant, so the job may not run at all if its host dies just then", func(j *fateJob, _ *holdFate) bool {
 		hasUnusedGrant := func(r *fateJob) bool {
-			return j.sharesScheduleWith(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
+			return j.mayBeSkippedBy(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
 		}
-		return j.isRefusedWith(client.ErrSkipped) && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
+		isFalseSuccess := j.awaitsResult() && j.isToldOfSuccess()
+		return j.isRefusedWith(client.ErrSkipped) && !isFalseSuccess && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
 	}},
 	{statusesPage, "has come, and the command was not run", func(j *fateJob, _ *holdFate) bool {
 		return j.isRefusedWith(client.ErrReplaced, client.ErrLost, request.ErrGrantEnded) && j.isSuperseded()

@@ -144,7 +144,7 @@ const (
 	CauseFailover          // its host was silent, and another request has taken its place
 	CauseReplaced          // by a newer request, whose owner is Event.By
 	CauseUnreserved        // Event.By has ended the reservation with its ticket
-	CauseUnfit             // the waiter takes more slots than its lock has now; Event.By says so in words
+	CauseUnfit             // the waiter is refused, as for more slots than its lock has now; Event.By has the reason
 	CauseCancelled         // Event.By has cancelled the waiter
 	CausePreempted         // the hold has given way to a waiter, whose owner is Event.By
 	CauseDrained           // the hold has given way to a Vacate of Event.By

@@ -128,6 +128,10 @@ func ReadRun(r *wire.Reader, format uint64) *Run {
 	if format >= FormatOnceJobs && run.Once {
 		run.JobName = r.Text(MaxName, "job name")
 	}
+	run.Described = format >= FormatOnceResults && run.Once && r.Bool()
+	if run.Described {
+		run.Program, run.Digest, run.Repaired = r.Text(MaxProgram, "command"), r.Uvarint(), r.Bool()
+	}
 	return run
 }
 

@@ -64,6 +64,10 @@ func (c NoteCheckpoint) validate() error {
 // FormatOnceJobs is the first format with Run.JobName and Result.RunExit.
 const FormatOnceJobs = 15
 
+// FormatOnceResults is the first format in which a waiter with Once awaits the result of a running job, and in which a run
+// skips only requests of the same job. It is also the first with Run.Described.
+const FormatOnceResults = 16
+
 // SkipStatus returns the exit status for a call that was skipped with this Result.RunExit.
 func (e Exit) SkipStatus() uint8 {
 	if e == ExitDied {
@@ -258,9 +262,17 @@ type Start struct {
 	Late Millis // with Once: how long before At its client began to ask; 0 before FormatQueues
 }
 
+// Covers reports whether a request with this window, whose client began to ask at the given moment, falls into the
+// window of the run. That is the rule from [FormatQueues] on: see package runs.
+func (s *Start) Covers(asked Moment, window Millis) bool {
+	slack := min(window/10, MaxSlack)
+	return s.At.Until(asked) < window-slack-min(s.Late, window/2-slack)
+}
+
 // SureAfter is the minimum age of a hold with Once at which a [Renew] proves that its command is
 // running. Before that age, the client may still undo the grant: release it without starting the
-// command. The job has then not run, so the next request must be granted, not skipped.
+// command. The job has then not run, so the next request must be granted, not skipped. From [FormatOnceResults]
+// on, waiters need no such proof, because they await the end of the run.
 const SureAfter = Millis(500)
 
 // Run records an ended hold that had a [Start], or that came in the middle of a saved job. It is never changed.
@@ -283,6 +295,12 @@ type Run struct {
 	Checkpoint uint64 `json:",omitempty"` // as in the hold's Detail; 0 before format 13
 
 	JobName string `json:",omitempty"` // with Once: the name of its job, unless that is implied; empty before format 15
+
+	// Only a run with Once that has ended from [FormatOnceResults] on is Described, and has the other three fields.
+	Described bool   `json:",omitempty"`
+	Program   string `json:",omitempty"` // the Command of its hold
+	Digest    uint64 `json:",omitempty"` // of its Call
+	Repaired  bool   `json:",omitempty"` // it has failed, but the same job has succeeded since without Once
 }
 
 // DropSchedules forgets the runs with Once of the locks that begin with Prefix, and that User was the first to

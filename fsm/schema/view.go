@@ -12,7 +12,7 @@ import (
 func (t Table) CountedWaits() []*Wait {
 	holders := make(map[string][]*Hold) // of the locks that have standbys
 	for _, w := range t.Waits {
-		if w.Request.Standby {
+		if w.mayBeIntended() {
 			for _, lock := range w.Request.Locks {
 				holders[lock] = nil
 			}
@@ -30,12 +30,18 @@ func (t Table) CountedWaits() []*Wait {
 	}))
 }
 
-// IntendedWaits returns a function that reports whether a waiter is a standby of a service that is served.
+func (w *Wait) mayBeIntended() bool { return w.Request.Standby || w.Request.Once != 0 }
+
+// IntendedWaits returns a function that reports whether a waiter is a standby of a service that is served. A waiter with
+// Once counts as a standby of the run whose result it awaits.
 func IntendedWaits(isServed func(Service) bool) func(*Wait) bool {
 	served := make(map[Service]bool) // all replicas of a service have the same answer, and a pool may have many holders
 	return func(w *Wait) bool {
-		return w.Request.Standby && slices.ContainsFunc(w.Request.Locks, func(lock string) bool {
+		return w.mayBeIntended() && slices.ContainsFunc(w.Request.Locks, func(lock string) bool {
 			wanted := ServiceOf(&w.Request, lock)
+			if !w.Request.Standby {
+				wanted.asked, wanted.window = w.Asked, w.Request.Once
+			}
 			if _, known := served[wanted]; !known {
 				served[wanted] = isServed(wanted)
 			}
@@ -49,6 +55,10 @@ type Service struct {
 	Lock, name string
 	program    string // counts only if the user has given no name
 	named      bool
+
+	// If window is not 0, only a run that covers such a request serves it.
+	asked  Moment
+	window Millis
 }
 
 // ServiceOf returns the service that a request would provide under a lock.
@@ -66,7 +76,8 @@ func (s Service) IsJobOf(h *Hold) bool {
 
 // IsServedBy reports whether the holder runs this service, and needs no person.
 func (s Service) IsServedBy(h *Hold, hosts Hosts, now Millis) bool {
-	return s.IsJobOf(h) && h.Standing(hosts, now).Well()
+	isInWindow := s.window == 0 || h.Run != nil && h.Run.Once && h.Run.Covers(s.asked, s.window)
+	return s.IsJobOf(h) && isInWindow && h.Standing(hosts, now).Well()
 }
 
 // TellsUsersApart reports whether a pool is fair, or has a cap for each user.

@@ -6,7 +6,7 @@ import json
 
 from support import PATIENCE, Case, ask, in_thread, private, tuned
 
-from lockerd import Lock, Lost, RunFailed, Skipped, Unavailable, any_of
+from lockerd import Deadlock, Lock, Lost, RunFailed, Skipped, Unavailable, any_of
 
 
 class Runs(Case):
@@ -20,17 +20,21 @@ class Runs(Case):
                 raise error
             self.assertEqual(self.statuses(lock.name), [status], repr(error))
 
-    def test_once_skips_while_the_run_lasts_and_after_it(self) -> None:
+    def test_once_waits_for_the_run_and_skips_after_it(self) -> None:
         with Lock(self.name, once=600):
-            self.assertRaises(Skipped, in_thread(Lock(self.name, once=600).acquire).result, PATIENCE)
-        self.assertRaises(Skipped, Lock(self.name, once=600).acquire)
+            waiter = in_thread(Lock(self.name, once=600).__enter__)
+            self.await_table("hold", "waiter")
+            self.assertRaises(Skipped, in_thread(Lock(self.name, timeout=0, once=600).__enter__).result, PATIENCE)
+            self.assertRaises(Deadlock, Lock(self.name, once=600).__enter__)
+        self.assertRaises(Skipped, waiter.result, PATIENCE)
+        self.assertRaises(Skipped, Lock(self.name, once=600).__enter__)
         self.assertEqual((self.statuses(self.name), self.table()), ([0], []))
 
     def test_once_does_not_hide_a_failed_run(self) -> None:
         with contextlib.suppress(SystemExit), Lock(self.name, once=600):
             raise SystemExit(3)
-        with self.assertRaises(RunFailed) as caught:
-            Lock(self.name, once=600).acquire()
+        with self.assertRaises(RunFailed) as caught, Lock(self.name, once=600):
+            pass
         self.assertEqual(caught.exception.status, 3)
         self.assertNotIsInstance(caught.exception, Skipped)
 

@@ -16,8 +16,7 @@ func exitSucceeded(e schema.Exit) bool { return e == schema.ExitSuccess || e.Acc
 // Covers reports whether a run is recent enough to skip a request: see the package comment.
 func (k *Clerk) Covers(run *schema.Start, asked schema.Moment, window schema.Millis) bool {
 	if k.Format >= schema.FormatQueues {
-		slack := min(window/10, schema.MaxSlack)
-		window -= slack + min(run.Late, window/2-slack)
+		return run.Covers(asked, window)
 	}
 	return run.At.Until(asked) < window
 }
@@ -210,11 +209,18 @@ func (k *Clerk) MaySkip(h *schema.Hold, a *schema.Acquire) bool {
 	return mayBeSameJob(k.onceNameOfHold(h), k.onceNameOfRequest(a))
 }
 
-// Skips reports whether an ended run skips a request with Once, whose client began to ask at the given moment.
-// If so, it also returns the answer.
+// Skips reports whether an ended run ends a request with Once, whose client began to ask at the given moment.
+// If so, it also returns the answer. That is a refusal if only runs of other jobs are in the window.
 func (k *Clerk) Skips(a *schema.Acquire, asked schema.Moment) (answer schema.Result, skip bool) {
 	h := k.histories.get(a.Locks[0])
 	run := k.runFor(&h, a)
+	if run != nil && !k.isOfJob(run, a) {
+		own := k.ownRun(&h, a)
+		if own == nil || !k.Covers(&own.Start, asked, a.Once) {
+			return identityOfRun(run).refusal(), k.Covers(&run.Start, asked, a.Once)
+		}
+		run = own
+	}
 	if run != nil && a.Turn > 1 && run.Owner == a.Owner && run.ID == a.ID && a.ID != (schema.RequestID{}) {
 		// The run was an earlier grant to this same claimant. Since the client is retrying, it
 		// never received that grant, and never started its command.
@@ -245,6 +251,9 @@ func (k *Clerk) Record(h *schema.Hold, start schema.Start, locks []string, cause
 	if run.Once {
 		run.JobName = k.rememberedName(h)
 	}
+	if run.Once && k.Format >= schema.FormatOnceResults {
+		run.Described, run.Program, run.Digest = true, h.Command, h.Call.Digest
+	}
 	for _, name := range locks {
 		hist := k.histories.get(name)
 		hist.Runs = slices.Concat(hist.Runs[max(0, len(hist.Runs)-schema.MaxRuns+1):], []*schema.Run{run})
@@ -272,11 +281,19 @@ func (k *Clerk) RecordLate(c schema.Release, isJudged bool, tell Noted) {
 		if i >= 0 && hist.Runs[i].Exit.AwaitsStatus() {
 			run := *hist.Runs[i]
 			run.Exit = c.Exit
-			hist.Runs = slices.Clone(hist.Runs)
-			hist.Runs[i] = &run
-			k.noteRun(hist, &run, tell)
+			k.replaceRun(hist, &run, tell)
 		}
 	}
+}
+
+// replaceRun stores a changed copy of a run. Later runs may have pushed the run out of the list.
+func (k *Clerk) replaceRun(hist History, run *schema.Run, tell Noted) {
+	i := slices.IndexFunc(hist.Runs, func(r *schema.Run) bool { return r.Fence == run.Fence })
+	if i >= 0 {
+		hist.Runs = slices.Clone(hist.Runs)
+		hist.Runs[i] = run
+	}
+	k.noteRun(hist, run, tell)
 }
 
 // noteRun stores hist after run was added to it or changed. It updates last and good, and tells the table.

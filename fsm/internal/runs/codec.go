@@ -41,6 +41,12 @@ func (s encoder) appendRun(b []byte, run *schema.Run) []byte {
 	if s.format >= schema.FormatOnceJobs && run.Once {
 		b = wire.AppendString(b, run.JobName)
 	}
+	if s.format >= schema.FormatOnceResults && run.Once {
+		b = wire.AppendBool(b, run.Described)
+	}
+	if run.Described {
+		b = wire.AppendBool(wire.AppendUvarints(wire.AppendString(b, run.Program), run.Digest), run.Repaired)
+	}
 	return b
 }
 

@@ -19,8 +19,8 @@
 // does not make a request Skipped:
 //
 //   - Suppose A was just granted the lock, and B asks with Block. A may still undo its grant without
-//     running its command, so B is not skipped yet. B waits until A's hold has ended, or until a
-//     [schema.Renew] shows that A's command is running ([schema.SureAfter]).
+//     running its command, so B is not skipped yet. B waits until A's hold has ended. Below format 16,
+//     it is enough that a [schema.Renew] shows that A's command is running ([schema.SureAfter]).
 //   - Suppose A is granted the lock, the answer is lost, and the hold expires. Then A asks again,
 //     with a Turn above 1. A never started its command, so its own run does not make it Skipped.
 //
@@ -31,6 +31,15 @@
 // From format 15 on, a run does not skip a request if both have job names that are not implied, and these differ. Each
 // further job name under a lock counts as a schedule of its own. A request that is skipped because of an ended run
 // learns if that run is no success: see Result.RunExit.
+//
+// From format 16 on, a request with Block learns the result of the run:
+//
+//   - It waits while the hold lasts, and its wait opens no failure. A request from inside that hold is Deadlocked.
+//   - If the hold is about to fail over, the request is Skipped as after a death. The hold stays, because its job may live.
+//   - A later success of the same job without Once replaces a failure as the result, also for Retry.
+//
+// Also from format 16 on, a run skips only requests of the same job. If one of the two has no given name, they need the same
+// user and Command. Otherwise the request is refused, and has failed. A run that has ended in an earlier format skips all.
 //
 // The table's clock (see Time) falls behind at each election: the new leader continues from the
 // time of the last entry, however long ago that was. So the age of a run is also measured in Unix

@@ -38,7 +38,7 @@ class RunFailed(Error):
 
 
 class Skipped(Error):
-    """With once: another run does the work."""
+    """With once: another run has done the work. With timeout=0, that run may still be going on."""
 
 
 class Stale(Error):

@@ -10,7 +10,7 @@ import (
 func TestSkippedCallFailsIfItsShellHasEmptiedTheOutput(t *testing.T) {
 	t.Parallel()
 	script := shtest.StartNode(t)
-	const once = `once() { lockersh --lock $A --once 1h "$@"; }; once 'echo dump >out'; touch -t 202001010000 out; `
+	const once = `once() { lockersh --lock $A --job dump --once 1h "$@"; }; once 'echo dump >out'; touch -t 202001010000 out; `
 	for _, c := range []struct {
 		name, script, left string
 		warns              bool
