@@ -33,14 +33,14 @@ func TestWhichChildrenKeepTheLock(t *testing.T) {
 		name, script          string
 		withNode, withoutNode bool
 	}{
-		{"go", `exec goservice parent "$1"`, false, true},
+		{"go", `exec goservice parent "$1"`, true, true},
 		{"fork", `exec service.py fork "$1"`, true, true},
 		{"pass-fds", `exec service.py pass-fds "$1"`, true, true},
-		{"subprocess", `exec service.py subprocess "$1"`, false, false},
-		{"c-fork", `exec service.py c-fork "$1"`, false, true},
-		{"system", `exec service.py system "$1"`, false, true},
+		{"subprocess", `exec service.py subprocess "$1"`, true, false},
+		{"c-fork", `exec service.py c-fork "$1"`, true, true},
+		{"system", `exec service.py system "$1"`, true, true},
 		{"stdio-with-input", stdio + `; exit`, true, true},
-		{"stdio-without-input", stdio + `3>&-; exit`, false, false},
+		{"stdio-without-input", stdio + `3>&-; exit`, true, false},
 	} {
 		start := func(f *tieFarm, lock string, keeps bool) {
 			programs = append(programs, startDeskProgram(nobodyShell(t, f.host), "PATH=/run/jobs/bin:$PATH; "+c.script, lock))

@@ -78,14 +78,14 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 				kind, known = l.leftoversOf(w)
 			}
 			l.mu.Lock()
-			kept := l.anchoredHolds(w)
+			kept, named := l.anchoredHolds(w), l.childrenOf(w)
 			l.mu.Unlock()
 			if len(kept) == 0 || l.Context.Err() != nil {
 				return
 			}
-			done = known
+			done = known && len(named) == 0
 			for _, f := range kept {
-				if told[f] == kind {
+				if told[f] == kind || named[f] != nil { // nameOrphans says more
 					continue
 				}
 				err := l.Kept(l.Context, schema.KeptBy{Fence: f, Text: text, Kind: kind})

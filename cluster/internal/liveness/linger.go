@@ -1,13 +1,17 @@
 package liveness
 
-import "github.com/lockerd/lockerd/pidprobe"
+import (
+	"github.com/lockerd/lockerd/internal/host/family"
+	"github.com/lockerd/lockerd/pidprobe"
+)
 
 // lingering goes on watching the process whose last hold ended most recently. Such a process often locks
 // again at once, and a new watch would delay that grant by several system calls. [Watch] ignores the
-// death of a process without holds and waiters. Watch.mu guards last.
+// death of a process without holds and waiters. Watch.mu guards the other fields.
 type lingering struct {
 	*pidprobe.Watcher
-	last pidprobe.Process
+	last   pidprobe.Process
+	holder family.Holder // see findHolder
 }
 
 // Watch implements Processes.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/host/family"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -112,6 +113,9 @@ type Hold struct {
 	Anchors bool   `json:",omitempty"` // see schema.Acquire.Anchors
 
 	WantsExit bool `json:",omitempty"` // see schema.Hold.WantsExit
+
+	Subshells []family.ID `json:",omitempty"` // see subshellsOf
+	Locks     []uint64    `json:",omitempty"` // see lockKeys
 }
 
 // HeldBy lists the holds and waiters that have autounlock, and whose process is watched at the
@@ -120,12 +124,15 @@ func HeldBy(p Place, holds []*schema.Hold, waits []*schema.Wait) []Hold {
 	var list []Hold
 	for _, h := range holds {
 		if h.Autounlock && p.Has(h.Process) {
-			list = append(list, Hold{Process: h.Process, Fence: h.Fence, Unsure: h.Unsure(), Anchors: h.Details().Anchors, WantsExit: h.WantsExit()})
+			list = append(list, Hold{
+				Process: h.Process, Fence: h.Fence, Unsure: h.Unsure(), Anchors: h.Details().Anchors, WantsExit: h.WantsExit(),
+				Subshells: subshellsOf(h.Owner), Locks: lockKeys(h.Locks),
+			})
 		}
 	}
 	for _, w := range waits {
 		if w.Request.Autounlock && p.Has(w.Request.Process) {
-			list = append(list, Hold{Process: w.Request.Process, Ticket: w.Ticket})
+			list = append(list, Hold{Process: w.Request.Process, Ticket: w.Ticket, Locks: lockKeys(w.Request.Locks)})
 		}
 	}
 	return list

@@ -95,7 +95,7 @@ func isLeftWork(h api.Hold) bool {
 
 func stuckText(h *api.Hold) string {
 	if isLeftWork(*h) {
-		return fmt.Sprintf("%s is held by %s, whose command on %s has ended, but the lock is kept by %s; end that work, or run %s; start a server with setsid, so that it keeps no lock",
+		return fmt.Sprintf("%s is held by %s, whose command on %s has ended, but the lock is kept by %s; end that work, or run %s if it is a job of lockersh; start a server with setsid, so that it keeps no lock",
 			explain.Name(h.Lock), explain.Name(h.Owner), explain.Name(h.Host), explain.Name(h.KeptBy), explain.BreakCommand(h.Fence, h.Lock))
 	}
 	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))

@@ -8,6 +8,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/internal/rules/birth"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -36,7 +37,7 @@ func (l lineage) owner() string {
 	host := client.FQDN()
 	rest := strings.TrimPrefix(client.DefaultUser(int(l[0].PID)), host)
 	for _, p := range l[1:] {
-		host += fmt.Sprintf("+%d.%d", p.PID, p.Start)
+		host += ident.SubshellMark(p.PID, p.Start)
 	}
 	return host + rest
 }
@@ -45,13 +46,9 @@ func (l lineage) owner() string {
 // the process pid on this host.
 func parseLineage(owner string, pid int32) lineage {
 	l := lineage{{PID: pid}}
-	subshells, _, _ := strings.Cut(strings.TrimPrefix(owner, client.FQDN()), "_")
-	for _, text := range strings.Split(subshells, "+")[1:] {
-		var p pidprobe.Process
-		if _, err := fmt.Sscanf(text, "%d.%d", &p.PID, &p.Start); err != nil {
-			return nil
-		}
-		l = append(l, p)
+	marks, _, _ := strings.Cut(strings.TrimPrefix(owner, client.FQDN()), "_")
+	for _, p := range ident.Subshells(marks) {
+		l = append(l, pidprobe.Process{PID: p.PID, Start: p.Start})
 	}
 	// If USER is not set, IPC::Locker leaves the user out.
 	if owner != l.owner() && owner != fmt.Sprintf("%s_%d_", client.FQDN(), pid) {

@@ -52,8 +52,8 @@ func (d *anchorDesk) run(ctx context.Context, job func() error) error {
 
 func (d *anchorDesk) knowsNoNode() bool { return int64(client.Clock()) < d.noNodeUntil.Load() }
 
-// A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the work
-// ends with the caller, which the node watches. The anchor only lets the last status reach the cluster before
+// A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the node
+// sees all the work by itself. The anchor only lets the last status reach the cluster before
 // the next grant. So only a job with a name needs one.
 type helperAnchor struct {
 	work.Anchor

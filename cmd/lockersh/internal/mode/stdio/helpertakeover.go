@@ -18,6 +18,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/host/family"
 )
 
 // This file lets a new helper take over the calls of a killed one.
@@ -127,6 +128,6 @@ func (s stdioCall) keepOrphan(h nested.Hold) error {
 	defer endAnchor()
 	hold := keep.NewHold(context.Background(), l, anchor)
 	c.emit(event{Event: eventAdopted})
-	c.keep(hold, s.callerFrontend(l, c.signals, c.in, ""))
+	c.keep(l, hold, anchor, family.Moment{}, s.callerFrontend(l, c.signals, c.in, "")) // the time of the grant is unknown
 	return nil
 }
