@@ -62,6 +62,7 @@ const startHolders = `exec 2>&1; set -x; cd /run
 cat >lockerd.py
 wait_for() { until [ -e "$1" ]; do sleep 0.1; done; }
 lockersh --lock shell --for 1
+USER=other lockersh --lock board1:board2 --for 1 --hold 1h --notice 5
 { lockersh --lock job --log /run/job.out 'touch job.runs; until [ -e go ]; do sleep 0.1; done; echo last words'; echo $? >job.status; } >job.log 2>&1 &
 { python3 -c '
 import lockerd, os, time
@@ -85,13 +86,15 @@ wait_for job.runs; wait_for python.runs; wait_for refused.runs
 
 const finishHolders = `exec 2>&1; set -x; cd /run
 lockctl break job 2>&1 | grep 'prove your name'
+USER=other lockersh --lock board1:board2 --for 1 --hold 2h --notice 5
+USER=other lockersh --lock board1 --for 1 --release
 lockersh --lock shell --for 1 --release
 touch go
 lockersh --lock refused test -e refused.told
 until [ -s job.status ] && [ -s python.status ]; do sleep 0.1; done
 cat job.log python.log
 test "$(cat job.status python.status | tr -d '\n')" = 00
-lockersh --lock shell --lock python --all --try true
+lockersh --lock shell --lock python --lock board1 --lock board2 --all --try true
 `
 
 func TestProvenHoldersRenewAndReleaseThroughAnotherNode(t *testing.T) {

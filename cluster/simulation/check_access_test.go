@@ -36,14 +36,14 @@ func (f *fates) judgeForbiddenBreak(h *holdFate, by access.Caller, err error) {
 
 // judgeScriptCalls is a part of judgeProgress.
 func (f *fates) judgeScriptCalls(j *fateJob, inContact bool, limit func(time.Duration, bool, string)) {
-	waits := inContact && hasHold(j) && j.hold().lost.IsZero() && j.isCalling && !j.isRefusedByKnownFault()
+	waits := inContact && hasHold(j) && j.hold().lost.IsZero() && j.isCalling
 	limit(reactionTime, waits, "DENIED: the renewal or release of %s gets no answer")
 }
 
 // judgeScriptAnswer gets the result of a renewal or a release.
 func (f *fates) judgeScriptAnswer(j *fateJob, err error) {
 	h := j.hold()
-	if !errors.Is(err, client.ErrRefused) || !h.stands() || !h.lost.IsZero() || j.isRefusedByKnownFault() {
+	if !errors.Is(err, client.ErrRefused) || !h.stands() || !h.lost.IsZero() {
 		return
 	}
 	exceedsPool := !j.ended && j.exceedsMaxHold(func(l *timeline) bool { return l.wasSo(j.began, time.Now()) })

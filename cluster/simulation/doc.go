@@ -27,7 +27,6 @@
 //	check_results_test.go      what they must say of the ends of jobs
 //	check_calls_test.go        what must follow a sync, a power switch, a checkpoint or a look that fails
 //	check_access_test.go       what the nodes must let a holder do, and must refuse a stranger
-//	check_known_faults_test.go the faults of the product that the judge lets pass for now
 //	check_excuses_test.go      the exceptions that the manual makes
 //	check_contact_test.go      the network, and when each job was out of contact
 //	check_room_test.go         whether a lock has room for a request

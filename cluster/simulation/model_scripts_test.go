@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"crypto/md5"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -104,10 +106,11 @@ func (j *fateJob) runFor() error {
 	return nil
 }
 
-// scriptOptions returns the options of a call with --for that names these locks. Its id is no secret.
+// scriptOptions returns the options of a call with --for that names these locks. Its id is public, so it has a secret too.
 func (j *fateJob) scriptOptions(p *fateProcess, locks []string) client.Options {
 	o := j.askOptions(p)
 	o.Locks, o.Request = locks, transport.RequestOfProcess(j.wrapper.pid, o.Simulated.Start, o.Simulated.Boot, locks)
+	lockers.SetSecret(&o, md5.Sum([]byte(j.id)))
 	return o
 }
 
@@ -171,17 +174,33 @@ func (j *fateJob) startRenewing() (stop func()) {
 	var loop sync.WaitGroup
 	loop.Go(func() {
 		for j.renewsLimit() && ctxtime.Sleep(ctx, j.request.HoldLimit/4) == nil {
-			keeps := false // the judge knows one hold for each job, so a script that has lost its lock asks for no new one
-			j.wrapper.do(func() { keeps = j.hold().lost.IsZero() })
-			if keeps {
-				_ = j.callInScript(j.host.ctx, j.scriptOptions(j.wrapper, j.locks()), (*client.Locker).Lock) // the script works on
-			}
+			j.renewLimit()
 		}
 	})
 	return func() {
 		cancel()
 		loop.Wait()
 	}
+}
+
+// renewLimit repeats --for --hold. The judge knows one hold for each job, so a script that has lost its lock neither asks
+// nor waits for a new one.
+func (j *fateJob) renewLimit() {
+	hasLost := func() bool { return !j.hold().lost.IsZero() }
+	var isTooLate bool
+	j.wrapper.do(func() { isTooLate = hasLost() })
+	if isTooLate {
+		return
+	}
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	ctx, cancel := context.WithCancel(j.host.ctx)
+	defer cancel()
+	watch.Go(func() {
+		j.wrapper.await(ctx, hasLost)
+		cancel()
+	})
+	_ = j.callInScript(ctx, j.scriptOptions(j.wrapper, j.locks()), (*client.Locker).Lock) // the script works on
 }
 
 // callInScript is a further lockersh of the script, which renews or releases its hold.

@@ -123,6 +123,9 @@ type Acquire struct {
 
 	// PublicID says that ID follows from Process and Locks, so other users can compute it. It is dropped below format 15.
 	PublicID bool `json:",omitempty"`
+	// HolderSeal is a hash of the secret that proves the holder of a public id. The table only keeps it for the nodes.
+	// It is dropped below format 16.
+	HolderSeal Seal `json:",omitzero"`
 
 	Job  Job  `json:",omitzero"`
 	Call Call `json:",omitzero"`
@@ -134,7 +137,8 @@ type Acquire struct {
 //
 // With Fence it ends only the hold with that fence, whatever Locks names. Owner and ID must match
 // the hold if they are set. The result is NotHeld if the hold has already ended. If Owner is set, a
-// suspended hold stays, and the result is NotHeld too.
+// suspended hold stays, and the result is NotHeld too. From format 16 on, ExitNotRun does not end
+// a hold with a public id that is Attached, because another call may rely on it.
 //
 // Without Fence it ends all holds and waiters of Owner on Locks, except suspended holds. If ID is
 // set, it ends only those with that ID. After a Release with an ID, every Acquire of this claimant
@@ -152,7 +156,8 @@ type Release struct {
 // its waiter ends. If it was granted, the hold is released, since the client never received the
 // grant. If another Acquire of the same claimant has taken over the claim, Withdraw does nothing.
 // If Withdraw arrives before the Acquire that it names, that Acquire will do nothing. If Ask names
-// a Renew with Attach instead of an Acquire, the hold continues.
+// a Renew with Attach instead of an Acquire, the hold continues. From format 16 on, it also continues
+// if the Acquire has PublicID, and has only repeated the hold.
 type Withdraw struct{ Ask Ask }
 
 // Break ends all holds of Locks. With Fence it ends only the hold with that fence. The result

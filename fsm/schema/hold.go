@@ -113,7 +113,7 @@ type Hold struct {
 	Mode       Mode
 	Contact    Contact // see Failover; the small fields stand together to save memory
 	Autounlock bool
-	Attached   bool        // Ask is a Renew with Attach, not an Acquire, so withdrawing Ask does not end the hold
+	Attached   bool        // Ask is a Renew with Attach, or a repeat with a public id, so withdrawing Ask does not end the hold
 	Suspended  *Suspension // nil unless its job is on disk
 	Resumed    *Suspension // set by Resume, cleared by Renew; becomes Suspended again if the process ends
 	Run        *Start      // nil unless the hold is a run

@@ -76,6 +76,36 @@ func TestStatedNameHasNoRightOverAProvenUser(t *testing.T) {
 	}
 }
 
+func TestOnlyItsSecretProvesAScriptAtAnotherNode(t *testing.T) {
+	process, locks := schema.Process{Host: "w1", PID: 7, Start: 9, Boot: "b"}, []string{"x"}
+	request := schema.Acquire{
+		Owner: "w1_7_other", User: "ann", Locks: locks, Block: true, Process: process,
+		ID: transport.RequestOfProcess(7, 9, "b", locks), Proven: true, PublicID: true, HolderSeal: schema.Seal{1},
+	}
+	for _, state := range []string{"holds", "waits", "its node is away"} {
+		a, m := newControl(t, Config{}, hclog.NewNullLogger())
+		m.apply(schema.UseFormat{Format: schema.LatestFormat})
+		if state == "waits" {
+			m.apply(schema.Acquire{Owner: "bob", Locks: locks})
+		}
+		fence := m.apply(request).Fence
+		if state == "its node is away" {
+			m.apply(schema.NoteHosts{Set: []schema.Host{{Origin: process.Origin(), State: schema.HostSilent, Heard: 1}}})
+		}
+		for _, seal := range []schema.Seal{{}, {1}, {2}} {
+			for _, user := range []string{"ann", "other"} {
+				for _, r := range []OwnerRequest{{ID: request.ID}, {Fence: fence}} {
+					r.Owner, r.Locks, r.Seal = request.Owner, locks, seal
+					_, err := a.MayActAsOwner(t.Context(), caller("client "+user+" 192.0.2.7").Stating("ann"), r)
+					if (err == nil) != (seal == request.HolderSeal) {
+						t.Errorf("%s: %+v by %s: got %v", state, r, user, err)
+					}
+				}
+			}
+		}
+	}
+}
+
 func TestStatedNameCannotReportTheDeathOfAProvenWaiter(t *testing.T) {
 	for _, proven := range []bool{false, true} {
 		a, m := newControl(t, Config{}, hclog.NewNullLogger())

@@ -71,7 +71,7 @@ func (s *session) checkOwner(q *transport.Request) *transport.Fault {
 	if !s.needsOwnerCheck(q) {
 		return nil
 	}
-	r := access.OwnerRequest{Owner: q.User, Locks: q.Locks, ID: q.ID}
+	r := access.OwnerRequest{Owner: q.User, Locks: q.Locks, ID: q.ID, Seal: sealOf(q.Secret)}
 	if q.Verb != transport.VerbLock {
 		r.Fence = schema.Fence(q.Fence)
 	}

@@ -31,6 +31,9 @@ var (
 	// RelinquishWith is Locker.Relinquish that also reports the exit status of the work.
 	RelinquishWith func(ctx context.Context, locker any, status uint8) error
 
+	// SetSecret gives the options, a *client.Options, the secret that proves their holds: see transport.Extras.
+	SetSecret func(options any, secret [16]byte)
+
 	// BeginTry makes the locker's questions a part of a try. They use the returned context, and the next Lock with
 	// the options, a *client.Options, has only the time that is left at the call of end. The deadline is zero if the
 	// try has none.

@@ -64,8 +64,9 @@ func TestRepeatedForEndsEarlyOnlyOnAnotherHost(t *testing.T) {
 	}
 }
 
-// Whichever step gets no answer, the deadline of the try ends it, and the process keeps no hold.
-func TestTryForAProcessLeavesNoHoldAtItsDeadline(t *testing.T) {
+// Whichever step gets no answer, the deadline of the try ends it. The call gives back only a grant that it has
+// got, because a parallel call may have taken the lock for the same process.
+func TestTryForAProcessUndoesOnlyItsOwnGrantAtItsDeadline(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -106,8 +107,9 @@ func TestTryForAProcessLeavesNoHoldAtItsDeadline(t *testing.T) {
 			})
 			cmd := exec.Command("lockersh", "--path", server, "--try", "--lock", "x", "--for", strconv.Itoa(os.Getpid()))
 			out, _ := cmd.CombinedOutput() // the status shows the error
-			if got := cmd.ProcessState.ExitCode(); got != exitcode.Unavailable || held.Load() || !strings.Contains(string(out), tc.want) {
-				t.Errorf("got status %d, a hold: %v, and %q; want %d, no hold, and %q", got, held.Load(), out, exitcode.Unavailable, tc.want)
+			stays := tc.silentAt == transport.VerbLock
+			if got := cmd.ProcessState.ExitCode(); got != exitcode.Unavailable || held.Load() != stays || !strings.Contains(string(out), tc.want) {
+				t.Errorf("got status %d, a hold: %v, and %q; want %d, %v, and %q", got, held.Load(), out, exitcode.Unavailable, stays, tc.want)
 			}
 		})
 	}

@@ -159,6 +159,10 @@ func (s *processCall) releasable(all []shellHold, p pidprobe.Process) []shellHol
 func (s *processCall) relinquish(ctx context.Context, h client.HoldInfo, id [16]byte) error {
 	o := s.Request
 	o.User, o.PID, o.Locks, o.Amounts, o.Request = h.Owner, int(h.PID), h.Locks, nil, id
+	holder, err := pidprobe.Lookup(h.PID) // it may be this process: see releasable
+	if err == nil {
+		lockers.SetSecret(&o, secretOf(holder))
+	}
 	l, err := client.New(o)
 	if err != nil {
 		return err
