@@ -174,11 +174,6 @@ var writeExcuses = []excuse{
 	{guarantees, "lockersh has not seen its file before the contact was lost", func(j *fateJob, h *holdFate) bool {
 		return j.failsOverUnpinned(h) && j.couldNotPin(j.work.writes.opened, h)
 	}},
-	{lockershPage, "pins the hold of a whole lock or pool", func(j *fateJob, h *holdFate) bool {
-		hasAllSlots := j.parent == nil || len(j.grant.Slots) == 0
-		isWhole := j.request.Slots == 0 && !j.request.Shared && hasAllSlots
-		return j.failsOverUnpinned(h) && !isWhole
-	}},
 	{guarantees, "The hold is broken or reaches its time limit, or the host is forgotten, while the file server is out of reach", func(j *fateJob, h *holdFate) bool {
 		isDue := h.endedBy(schema.CauseBroken, schema.CauseLimit) && h.hasHadItsNotice()
 		hasCause := h.forgotten || isDue
