@@ -79,7 +79,23 @@ func (a addressing) advertised(name, bind string, join []string) (net.IP, error)
 	if len(others) == 1 {
 		return others[0], nil
 	}
-	return nil, fmt.Errorf("on this host, %s means %v, which other hosts cannot use: correct /etc/hosts, or give this host's IP address with --advertise", name, ips[0])
+	return nil, fmt.Errorf("on this host, %s means %v, %w", name, ips[0], errLoopbackName)
+}
+
+var errLoopbackName = errors.New("which other hosts cannot use: correct /etc/hosts, or give this host's IP address with --advertise")
+
+// initial is advertised for the start of a node. A node without join addresses may serve only its own host, so it
+// starts even if the host has several usable addresses, or none. It then gets the first one, or a loopback address.
+func (a addressing) initial(name, bind string, join []string) (net.IP, error) {
+	ip, err := a.advertised(name, bind, join)
+	if len(join) > 0 || !errors.Is(err, errLoopbackName) {
+		return ip, err
+	}
+	ip = usableByOthers(a.own())
+	if ip == nil {
+		ip = net.IPv4(127, 0, 0, 1)
+	}
+	return ip, nil
 }
 
 // usableByOthers returns an address that other hosts can use, or nil if there is none. It

@@ -63,6 +63,32 @@ func TestAdvertisedAddress(t *testing.T) {
 	}
 }
 
+func TestSingleServerStartsWithAnyNumberOfAddresses(t *testing.T) {
+	loopback, first, second := net.IPv4(127, 0, 0, 1), net.IPv4(192, 0, 2, 1), net.IPv4(198, 51, 100, 1)
+	var own []net.IP
+	a := addressing{
+		lookup: func(string) ([]net.IP, error) { return []net.IP{loopback}, nil },
+		source: func(string) net.IP { return nil },
+		own:    func() []net.IP { return append([]net.IP{loopback}, own...) },
+	}
+	for want, addresses := range map[string][]net.IP{"127.0.0.1": nil, "192.0.2.1": {first, second}} {
+		own = addresses
+		got, err := a.initial("alone", "0.0.0.0", nil)
+		if err != nil || got.String() != want {
+			t.Errorf("with %v: got %v, %v; want %s", own, got, err, want)
+		}
+		got, err = a.initial("alone", "0.0.0.0", []string{"other:1754"})
+		if err == nil {
+			t.Errorf("with %v: a node that must reach others advertises %v", own, got)
+		}
+	}
+	own = []net.IP{first}
+	got := a.movedTo("alone", "0.0.0.0", nil, loopback)
+	if !got.Equal(first) {
+		t.Errorf("after a late start of the network: got %v, want %v", got, first)
+	}
+}
+
 func TestAdvertisedAddressFollowsTheName(t *testing.T) {
 	old, next := net.IPv4(192, 0, 2, 1), net.IPv4(192, 0, 2, 2)
 	type ips = []net.IP

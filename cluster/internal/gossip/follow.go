@@ -95,7 +95,8 @@ func (a addressing) movedTo(name, bind string, join []string, current net.IP) ne
 		return nil
 	}
 	has, hasNext := a.listens(bind, current), a.listens(bind, next)
-	if has && !hasNext || has == hasNext && slices.ContainsFunc(ips, current.Equal) {
+	gotNetwork := current.IsLoopback() && !next.IsLoopback() // see initial
+	if has && !hasNext || has == hasNext && !gotNetwork && slices.ContainsFunc(ips, current.Equal) {
 		return nil
 	}
 	return next

@@ -198,7 +198,7 @@ func Open(c Config) (*Gossip, error) {
 	conf.AdvertisePort = port
 	g.conf = conf
 	if c.Advertise != "" {
-		addr, err := g.addresses.advertised(hostOf(c.Advertise), ip, c.Join)
+		addr, err := g.addresses.initial(hostOf(c.Advertise), ip, c.Join)
 		if err != nil {
 			return nil, fmt.Errorf("advertised address %q: %w", c.Advertise, err)
 		}
