@@ -33,7 +33,8 @@ make_root() {
 	done
 	echo 'root:x:0:0::/:/bin/sh' >"$root/etc/passwd"
 	echo 'root:x:0:' >"$root/etc/group"
-	echo '127.0.0.1 localhost' >"$root/etc/hosts"
+	hostname alone
+	printf '%s\n' '127.0.0.1 localhost' '127.0.1.1 alone' >"$root/etc/hosts" # as on Debian
 	touch "$root/etc/login.defs" "$root/dev/null"
 	mount --bind /dev/null "$root/dev/null"
 	mount -t proc proc "$root/proc"
@@ -66,15 +67,30 @@ check_import() {
 	END
 }
 
-# try_services starts the programs as their units say, and uses them. It sets state to lockerd's
-# directory, and data to the files there.
+# The script install of lockctl init needs these programs.
+install_needs=(cmp dirname grep head id install sed sort)
+
+# start_node runs lockerd as its unit says.
+start_node() {
+	exec "${clean[@]}" RUNTIME_DIRECTORY="$runtime" chroot --userspec="$uid:$gid" "$root" $(setting lockerd ExecStart) 2>"$root/lockerd.log"
+}
+
+# try_services sets a single host up, starts the programs as their units say, and uses them. It sets
+# state to lockerd's directory, and data to the files there.
 try_services() {
 	IFS=: read -r _ _ uid gid _ < <(inside getent passwd "$(setting lockerd User)")
 	[ "$uid" -gt 0 ]
 	state=/var/lib/$(setting lockerd StateDirectory) runtime=/run/$(setting lockerd RuntimeDirectory)
 	install -d -o "$uid" -g "$gid" -m "$(setting lockerd StateDirectoryMode)" "$root$state"
 	install -d -o "$uid" -g "$gid" "$root$runtime"
-	"${clean[@]}" RUNTIME_DIRECTORY="$runtime" chroot --userspec="$uid:$gid" "$root" $(setting lockerd ExecStart) 2>"$root/lockerd.log" &
+	[ ! -e "$root/etc/lockerd.toml" ] || fail "the packages must bring no configuration"
+	local status=0
+	(start_node) || status=$?
+	[[ " $(setting lockerd RestartPreventExitStatus) " == *" $status "* ]] || fail "without a configuration, the service must fail for good"
+	grep -q 'lockctl init' "$root/lockerd.log"
+
+	inside sh -c 'lockctl init alone && sh lockerd-cluster/server/install' >"$root/init.log" 2>&1
+	start_node &
 	node=$!
 	await inside lockctl status
 	[ "$(inside lockersh --lock test 'echo $LOCKER_LOCK')" = test ]

@@ -24,7 +24,8 @@ func (p *program) initCommand() *cobra.Command {
 		Short: "Write the keys and the configuration of a new cluster",
 		Long: `init writes three folders: server, agent and client. Each has the keys and the configuration for
 all hosts of that role, and a script that installs them. Name the hosts of the servers, usually three
-or five. init needs no node, and never overwrites a file.
+or five. For a single host, name that host, and install only the folder server.
+init needs no node, and never overwrites a file.
 
 In the new cluster, other hosts need a key for everything but health probes and metrics.
 Root on an agent's host cannot change the servers, or give orders to other hosts (limit-agents).
@@ -34,6 +35,7 @@ With --executors, administrators can freeze and checkpoint on all servers and ag
 then run as root. To add executors to a cluster, give its --key-file and a new --dir, and install
 the new folders on the hosts that need them.`,
 		Example: `  lockctl init lock1 lock2 lock3
+  lockctl init "$(hostname)"
   lockctl init --executors procs,fs --failover 10m lock1 lock2 lock3
   lockctl init --replace-after 2m --dns-name locks.example.com lock1 lock2 lock3
   lockctl init --ipc-locker --dir farm 192.0.2.1 192.0.2.2 192.0.2.3`,

@@ -25,6 +25,7 @@ func TestCheckFindsWhatAStartWouldAndWritesNothing(t *testing.T) {
 		"--c " + file:                    valid,
 		"--key-file " + keystest.File(t, keys.Agent, keys.New()): "needs one for the role server",
 		"--key-file " + data: "no such file",
+		"--config " + data:   "lockctl init",
 		"--config " + configFile(t, "[[rule]]\nprefix = 'a'\ntake = ['ann']"): "lock rule",
 		"--config " + configFile(t, "check = true"):                           "unknown key",
 		"--port no-such-service":                                              "neither a port",

@@ -40,7 +40,7 @@ unit_from_manual() {
 }
 
 # forget_node removes the files that a purge keeps.
-forget_node() { rm -rf /var/lib/lockerd /etc/lockerd; }
+forget_node() { rm -rf /var/lib/lockerd /etc/lockerd /etc/lockerd.toml; }
 
 step_upgrade() {
 	packages --remove sysstat # the released packages clash with it
@@ -79,7 +79,6 @@ step_purge() {
 	packages --purge lockerd lockerd-client lockerd-tools
 	not pgrep -x lockerd
 	prints '' find /usr/bin /usr/lib/systemd $units /var/lib/systemd ! -type d '(' -name 'lockerd*' -o -lname 'lockerd*' -o -name 'pidstatd*' ')'
-	[ ! -e /etc/lockerd.toml ]
 	[ ! -e /usr/bin/iostat ] || shows sysstat pidstat -V
 	shows . ls /var/lib/lockerd
 	forget_node
@@ -165,6 +164,9 @@ step_rootless() {
 }
 
 step_server() {
+	not systemctl start lockerd
+	await shows 'lockctl init' journalctl -u lockerd
+	state lockerd failed
 	lockctl init --dir alone guest >/dev/null
 	sh alone/server/install
 	systemctl start lockerd

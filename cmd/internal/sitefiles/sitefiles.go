@@ -93,7 +93,7 @@ func parseHost(entry string) (string, error) {
 	case ip.IsGlobalUnicast() && ip.Zone() == "":
 		return ip.Unmap().String(), nil
 	case ip.IsValid(), host == "localhost":
-		return "", errors.New("cannot be reached from other hosts: give the name or address that they use")
+		return "", errors.New("cannot be reached from other hosts: give the name or address that they use; a single host needs its own name too")
 	case len(host) > 253 || !hostName.MatchString(host) || strings.Trim(host, "0123456789.") == "":
 		return "", errors.New("is neither a host name nor an IP address")
 	}
