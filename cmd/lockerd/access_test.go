@@ -26,7 +26,7 @@ func TestAccessIsClosedUnlessOpened(t *testing.T) {
 	}
 }
 
-func TestServerRefusesAKeyThatAllUsersCanRead(t *testing.T) {
+func TestNodeRefusesAKeyThatAllUsersCanRead(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "key")
 	err := os.WriteFile(key, nil, 0o600)
 	if err != nil {
@@ -39,7 +39,10 @@ func TestServerRefusesAKeyThatAllUsersCanRead(t *testing.T) {
 	}{
 		{0o640, "", "", false},
 		{0o644, "", "", true},
-		{0o644, "--agent", "", false},
+		{0o640, "--agent", "", false},
+		{0o644, "--agent", "", true},
+		{0o602, "--agent", "", true},
+		{0o644, "--agent", "192.0.2.1", false},
 		{0o644, "", "192.0.2.1", false},
 	} {
 		err := os.Chmod(key, c.mode)
