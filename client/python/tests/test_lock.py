@@ -22,6 +22,13 @@ class Options(Case):
                 self.assertRaises(Busy, Lock(name, 0).acquire)
         self.assertRaisesRegex(ValueError, "blanks", Lock, Path("a b"))
 
+    def test_relative_path_is_refused(self) -> None:
+        for use in Lock, any_of, all_of:
+            for text in "cache.lock", "./cache.lock", "../a/cache.lock", "":
+                self.assertRaisesRegex(ValueError, r"relative.*resolve\(\)", use, Path(text))
+        with Lock("./" + self.name) as lock:
+            self.assertEqual(lock.granted, ("./" + self.name,))
+
     def test_shared_holders_exclude_a_writer(self):
         with Lock(self.name, shared=True), Lock(self.name, shared=True):
             self.assertRaises(Busy, Lock(self.name, 0).acquire)
