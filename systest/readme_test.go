@@ -92,4 +92,8 @@ func TestFirstStepsWithAReadOnlyHome(t *testing.T) {
 		sh.run(plain+"lockersh --local --lock build echo ran").
 			want(69, "lockersh: .*read-only file system; make this home directory writable, or give all calls the same LOCKERSH_LOCAL_HOME\n")
 	}
+
+	// No temporary directory stands in for a missing home, because PrivateTmp would give one user two servers.
+	must(t, os.WriteFile(passwd, []byte("root:x:0:0::"+home+"/none:/bin/sh\n"), 0o644))
+	sh.run(plain+"lockersh --local --lock build echo ran").want(69, "lockersh: .*owns no home directory.*LOCKERSH_LOCAL_HOME.*\n")
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
 
@@ -88,12 +89,25 @@ func TestStateOfAnEarlierVersionStaysInUse(t *testing.T) {
 	}
 }
 
-func TestUserWithoutAHomeGetsOneDirectory(t *testing.T) {
-	home, spare := t.TempDir(), t.TempDir()+"/spare"
-	for listed, want := range map[string]string{home: home, "": spare, home + "/none": spare, os.DevNull: spare} {
-		got, err := fixedHome(listed, spare)
-		if err != nil || got != want {
-			t.Errorf("%q: got %q, %v; want %q", listed, got, err, want)
+func TestUserWithoutAHomeIsRefusedWithAWayOut(t *testing.T) {
+	home, foreign := t.TempDir(), "/"
+	err := prepareHome(home)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if os.Geteuid() == 0 {
+		foreign = t.TempDir()
+		_ = os.Chown(foreign, 4711, -1) // it fails in a user namespace with one user
+	}
+	t.Chdir(home)
+	homes := []string{"", ".", home + "/none", os.DevNull, os.DevNull + "/below"}
+	if !account.Owns(foreign) {
+		homes = append(homes, foreign)
+	}
+	for _, listed := range homes {
+		err := prepareHome(listed)
+		if err == nil || !strings.Contains(err.Error(), homeVariable) {
+			t.Errorf("%q: got %v", listed, err)
 		}
 	}
 }
@@ -104,8 +118,8 @@ func TestHomeThatTakesNoDataIsAnErrorWithAWayOut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := fixedHome(home, t.TempDir())
+	err = prepareHome(home)
 	if err == nil || !strings.Contains(err.Error(), homeVariable) {
-		t.Errorf("got %q, %v", got, err)
+		t.Errorf("got %v", err)
 	}
 }
