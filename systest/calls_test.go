@@ -56,6 +56,16 @@ func TestCallsOfJava(t *testing.T) {
 	d.expect(0, "^OK", "lockctl jobs --lock cache --check")
 }
 
+func TestJavaAndNodeKeepATicketOutOfCommandLines(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "node", "javac")
+	d := newDesk(t)
+	d.use(start(t, farm.Options{}).Nodes[0])
+	copyPrograms(t, d.dir, "guest.mjs", "Guest.java")
+	d.expect(0, "^$", "lockctl reserve board --reason test >ticket && node guest.mjs && javac -d . *.java && java Guest")
+}
+
 // A program that is stopped first cannot replace its helper.
 var killScripts = map[string]string{
 	"helper": "kill -KILL $helper", "program": "kill -KILL $program", "both": "kill -STOP $program; kill -KILL $helper $program",

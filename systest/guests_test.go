@@ -54,6 +54,11 @@ func TestGuestsOfAJob(t *testing.T) {
 	})
 	run("the ticket travels outside the command line", func(u *user) {
 		u.start(at, `lockersh --lock t --guests 'printf "%s\r\nrest\n" $LOCKER_TICKET | env -u LOCKER_TICKET lockersh --ticket - --guests -- lockersh --ticket env cat'`).want(0, "rest\n")
+		u.start(at, "lockctl reserve shown --reason test >ticket").want(0, "")
+		for _, line := range []string{"lockersh --ticket $T echo ran", "lockersh --ticket=$T --stdio", "lockersh --ticket $T --for $$", "lockctl extend --ticket $T --for 1h"} {
+			u.start(at, "T=$(cat ticket); "+line+" 2>said; s=$?; grep -v $T said; exit $s").want(64, "(?s).*ps shows it.*@FILE, - .* env .*")
+		}
+		u.start(at, "lockctl unreserve --ticket $(cat ticket)").want(0, "")
 		u.start(at, "lockersh --ticket env true").want(64, ".*LOCKER_TICKET is not set.*\n")
 		u.start(at, "lockersh --ticket - true </dev/zero").want(64, ".*not a ticket.*\n")
 		u.start(at, "lockersh --lock t --guests --for $$").want(64, ".*--guests.*\n")

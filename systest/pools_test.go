@@ -64,7 +64,7 @@ func TestPoolsAndReservations(t *testing.T) {
 		run("a reservation is "+lock+" under two commands", func(u *user) {
 			u.start(at, "lockctl reserve "+lock+" --reason demo --slots 2 --take 2 >ticket").want(0, ".*slots 0,1.*\n")
 			one := u.start(at, "lockersh --ticket @ticket --grace 5m --failover 5m -- sh slow one $(cat ticket)")
-			two := u.start(at, "lockersh --ticket $(cat ticket) --grace 5m --exec -- sh slow two")
+			two := u.start(at, "LOCKER_TICKET=$(cat ticket) lockersh --ticket env --grace 5m --exec -- sh slow two")
 			one.shows("runs 0,1")
 			two.shows("runs 0,1")
 			u.start(at, "(lockctl why --json "+lock+"; lockctl locks --json) | grep -f ticket").want(1, "")

@@ -20,12 +20,13 @@ import (
 type sudoScene struct {
 	hostScene
 	site *testjob.Site
+	env  []string // for the jobs
 }
 
 func newSudoScene(t *testing.T, locks ...string) sudoScene {
 	site, err := testjob.NewSite(t.TempDir(), lockersh, locks...)
 	must(t, err)
-	s := sudoScene{hostScene{t, start(t, farm.Options{Machines: true, Bare: 1}), t.TempDir()}, site}
+	s := sudoScene{hostScene{t, start(t, farm.Options{Machines: true, Bare: 1}), t.TempDir()}, site, nil}
 	awaitLatestFormat(t, s.Farm)
 	must(t, site.Mount(s.Bare[0]))
 	return s
@@ -38,7 +39,7 @@ func (s sudoScene) work(lock, options, command string) *testjob.Job {
 
 func (s sudoScene) workOn(host *testhost.Host, lock, options, command string) *testjob.Job {
 	j := startLogged(s.T, s.site, testjob.Spec{
-		Name: "first", Lock: lock, Host: host, Env: []string{"IPCLOCKER_HOST=" + s.Nodes[0].Host},
+		Name: "first", Lock: lock, Host: host, Env: append([]string{"IPCLOCKER_HOST=" + s.Nodes[0].Host}, s.env...),
 		Shape: testjob.Shape{Workers: 1, Command: []string{"sh", "-c", command}}, Holder: `exec lockersh ` + options + ` -- "$@"`,
 	})
 	awaitWorkers(s.T, j)
@@ -50,11 +51,13 @@ func (s sudoScene) awaitOutput(j *testjob.Job, text string) {
 	testwait.Within(s.T, time.Minute, j.Lock+" to say: "+text, isTrue(func() bool { return strings.Contains(j.Output(), text) }))
 }
 
-func (s sudoScene) reserve(lock string) (ticket string) {
+// reserve returns a scene whose jobs have the ticket in their environment.
+func (s sudoScene) reserve(lock string) sudoScene {
 	s.now("lockctl reserve "+lock+" --reason test --for 1h >"+lock, "exit 0")
 	text, err := os.ReadFile(filepath.Join(s.dir, lock))
 	must(s.T, err)
-	return strings.TrimSpace(string(text))
+	s.env = []string{"LOCKER_TICKET=" + strings.TrimSpace(string(text))}
+	return s
 }
 
 // In most of these jobs, KILL is the first signal for the user's own processes.
@@ -127,7 +130,7 @@ func TestWorkBelowSudoThatGetsNoSignal(t *testing.T) {
 	late := s.work("late", "-v --lock late --replace --grace 0.2 --failover off", deaf)
 	s.awaitOutput(late, "--failover alone would not let it move, because of sh")
 	s.job(s.Nodes[0].Machine, "newer", "--lock late --replace true")
-	guest := s.work("board", "--grace 0.2 --ticket "+s.reserve("board"), deaf)
+	guest := s.reserve("board").work("board", "--grace 0.2 --ticket env", deaf)
 	s.now("lockctl extend --ticket @board --for 1", "exit 0")
 
 	// A daemon keeps no lock, and is named.
@@ -150,7 +153,7 @@ func TestWorkBelowSudoThatGetsNoSignal(t *testing.T) {
 	s.soon("cat newer", "status 0")
 
 	// Nothing reports the end of a killed guest on this host, so a plain break would wait for ever.
-	killed := s.work("bench", "--failover 1h --ticket "+s.reserve("bench"), deaf)
+	killed := s.reserve("bench").work("bench", "--failover 1h --ticket env", deaf)
 	s.soon("lockctl why bench", "pinned by sh")
 	must(t, killed.Signal(syscall.SIGSTOP, testjob.Shepherd))
 	must(t, killed.Signal(syscall.SIGKILL, testjob.Lockersh, testjob.Shepherd))

@@ -16,9 +16,17 @@ const maxFile = 1024
 // Variable has the ticket of a job with --guests.
 const Variable = "LOCKER_TICKET"
 
-// Read returns the ticket that a value names: the value itself, the content of a file for @FILE, the
-// first line of standard input for "-", or Variable for "env". Other users of a host can see a command
-// line, but none of the other places.
+// CheckHidden refuses a value that names none of the places of [Read]. Such a value may be the ticket
+// itself, which other users of the host can see in a command line. The error does not repeat it.
+func CheckHidden(value string) error {
+	if value == "env" || value == "-" || strings.HasPrefix(value, "@") {
+		return nil
+	}
+	return fmt.Errorf("--ticket does not take the ticket itself, because ps shows it to other users: give @FILE, - for standard input, or env for %s", Variable)
+}
+
+// Read returns the ticket that a value names: the content of a file for @FILE, the first line of standard
+// input for "-", Variable for "env", or else the value itself. If the ticket stays valid, call [CheckHidden] first.
 func Read(value string) (_ string, err error) {
 	option := "--ticket " + transport.Excerpt(value)
 	switch {

@@ -8,12 +8,19 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/cmd/internal/ticket"
 )
 
 // readPool reads --newest, --replace, --reason, --ticket and --print-env.
 func (s *Options) readPool(r *raw, fs *pflag.FlagSet) error {
 	if r.printEnv && !fs.Changed("for") {
 		return errors.New("--print-env needs --for: a command gets the variables by itself")
+	}
+	if r.ticket != "" {
+		err := ticket.CheckHidden(r.ticket)
+		if err != nil {
+			return err
+		}
 	}
 	o := &s.locker
 	o.Newest, o.Replace, o.Reason = r.newest, r.replace, r.reason
