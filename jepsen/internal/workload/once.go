@@ -82,6 +82,7 @@ func (q request) run(ctx context.Context, e *Env) error {
 	c.newIdentity()
 	o := c.options([]string{q.lock})
 	o.Once, o.Retry = onceWindow, q.retry
+	o.Job.Name = q.lock // the clients may count as different users
 	h, err := c.acquire(o)
 	if h == nil {
 		return err
