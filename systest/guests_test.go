@@ -19,7 +19,7 @@ func TestGuestsOfAJob(t *testing.T) {
 		})
 	}
 	const parent = ` --guests 'echo $LOCKER_TICKET >ticket; echo $LOCKER_FENCE >fence; echo held; until [ -e done ]; do sleep 0.05; done; exit 3'`
-	for lock, options := range map[string]string{"plain": "", "once": "--once 1h", "shared": "--shared", "failover": "--failover 5m", "exec": "--exec"} {
+	for lock, options := range map[string]string{"plain": "", "once": "--job once --once 1h", "shared": "--shared", "failover": "--failover 5m", "exec": "--exec"} {
 		run("the lock outlasts a job: "+lock, func(u *user) {
 			job := u.start(at, "lockersh --lock "+lock+" "+options+parent)
 			job.shows("held")
@@ -37,7 +37,7 @@ func TestGuestsOfAJob(t *testing.T) {
 			guest.want(76, "(?s).*the job that this command belongs to has ended.*")
 			next.want(0, "guest\n")
 			if lock == "once" {
-				u.start(at, "lockersh --lock once --once 1h echo ran; lockctl runs once").want(0, `(?s)lockersh: skipped: [^\n]*status 3\n[A-Z].*\b3\b.*`)
+				u.start(at, "lockersh --lock once --job once --once 1h echo ran; lockctl runs once").want(0, `(?s)lockersh: skipped: [^\n]*status 3\n[A-Z].*\b3\b.*`)
 			}
 		})
 	}
