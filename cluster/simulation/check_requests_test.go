@@ -96,6 +96,16 @@ func (j *fateJob) mayBeSkippedBy(r *fateJob) bool {
 // awaitsResult reports whether a skip must tell the call how the run has ended.
 func (j *fateJob) awaitsResult() bool { return !j.request.Try && j.hasNewOnceRules() }
 
+// hasTimedOutBehindItsRun is true only if the table has seen the call give up while the run of its job held the lock.
+func (j *fateJob) hasTimedOutBehindItsRun() bool {
+	hasWaited := j.request.Once > 0 && !j.request.Retry && j.awaitsResult() && j.undisturbed() && j.isRefusedWith(client.ErrTimeout)
+	return hasWaited && j.hasRival(func(r *fateJob) bool {
+		h := r.lastHold()
+		heldThen := h.job != nil && h.granted.Before(j.leftQueue) && (!h.over || h.ended.After(j.leftQueue))
+		return j.sharesScheduleWith(r) && j.isSameOnceJob(r) && heldThen
+	})
+}
+
 // isToldOfSuccess reports whether the call was skipped with the status 0.
 func (j *fateJob) isToldOfSuccess() bool { return errors.Is(j.charge.refusal, client.ErrSkipped) }
 

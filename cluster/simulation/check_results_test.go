@@ -105,7 +105,7 @@ func (j *fateJob) isUnwanted() bool {
 	hasNext := slices.ContainsFunc(newer, func(next *fateJob) bool { return next.task == j.task })
 	isDropped := j.skipped || j.waitCause == schema.CauseCancelled || j.waitCause == schema.CauseReplaced || j.isRefusedWith(client.ErrSkipped, client.ErrReplaced, client.ErrBusy)
 	asksAgain := j.noRun && hasNext
-	return j.began.IsZero() && isDropped || asksAgain
+	return j.began.IsZero() && (isDropped || j.hasTimedOutBehindItsRun()) || asksAgain
 }
 
 // lastHold returns the zero value for a call that has never had one.
@@ -455,7 +455,7 @@ var unseenEndExcuses = []excuse{
 		return j.needsNoStatus() && h.released && isExcusable
 	}},
 	{lockctlPage, "A call is skipped, replaced, or cancelled with `lockctl cancel` or Ctrl-C", func(j *fateJob, _ *holdFate) bool {
-		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.sharesScheduleWith(r) && r.lastHold().job != nil })
+		wouldBeSkipped := j.request.Once > 0 && j.hasRival(func(r *fateJob) bool { return j.mayBeSkippedBy(r) && r.lastHold().job != nil })
 		return j.began.IsZero() && wouldBeSkipped
 	}},
 }
