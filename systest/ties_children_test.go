@@ -43,7 +43,9 @@ func TestWhichChildrenKeepTheLock(t *testing.T) {
 		{"stdio-without-input", stdio + `3>&-; exit`, true, false},
 	} {
 		start := func(f *tieFarm, lock string, keeps bool) {
-			programs = append(programs, startDeskProgram(nobodyShell(t, f.host), "PATH=/run/jobs/bin:$PATH; "+c.script, lock))
+			// The test's own process group is outside the host's pid namespace, where no node could follow it.
+			const inNewGroup = `PATH=/run/jobs/bin:$PATH; exec setsid sh -c "$1" sh "$2"`
+			programs = append(programs, startDeskProgram(nobodyShell(t, f.host), inNewGroup, c.script, lock))
 			if keeps {
 				kept = append(kept, lock)
 			}
