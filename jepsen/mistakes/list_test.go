@@ -271,7 +271,7 @@ var mistakes = []mistake{
 	},
 	{
 		"standby-waits-long", "the wait of a standby gives an alarm",
-		"fsm/schema/view.go", "w.Request.Standby && ", "false && ",
+		"fsm/schema/view.go", "w.mayBeIntended() && ", "false && ",
 		simulation("standby job agent snapshot time", 64, "FALSE ALARM"),
 	},
 	{

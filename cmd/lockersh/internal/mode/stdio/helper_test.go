@@ -68,12 +68,12 @@ func TestHelperServesManyCalls(t *testing.T) {
 			"only a named job waits for the last status", `cat >caller <<-'E'
 				` + helperTools + `
 				await() { until "$@"; do sleep 0.02; done; }
-				start; lock 1 $A --once 1h --once-retry; lock 2 $B; event 1 granted; event 2 granted
+				start; lock 1 $A --job j --once 1h --once-retry; lock 2 $B; event 1 granted; event 2 granted
 				echo $helper >helper; kill -STOP $helper
 				await eval '! cut -d" " -f3 /proc/$helper/task/*/stat | grep -qv T'; say "1 0" "1 release"
 			E
 			setsid -w sh caller >/dev/null; lockersh --lock $B --quiet true; busy; kill -CONT $(cat helper)
-			lockersh --lock $A --once 1h --once-retry --quiet echo again; echo $?`, "75 0",
+			lockersh --lock $A --job j --once 1h --once-retry --quiet echo again; echo $?`, "75 0",
 		},
 		{"a grant that the caller has missed", granted + `replace; busy; say "1 adopt [\"$ids\",\"1\",\"\",\"$A\"]"; event 1 settled; busy`, "75 0"},
 		{"a borrower leaves its lender's hold", granted + `replace; say "1 adopt [\"$ids\",\"2\",\"$token\",\"$A\"]" "1 release"; event 1 settled; busy`, "75"},
