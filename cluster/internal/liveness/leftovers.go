@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -69,7 +70,7 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 	}
 	text := fmt.Sprintf("processes that pid %d has left behind", w.process.PID)
 	l.Run(func() {
-		told := make(map[schema.Fence]fact.Kept)
+		told := make(map[schema.Fence]schema.KeptBy)
 		// Before Linux 6.15, the status is gone when the parent has reaped the process.
 		kind, known := l.leftoversOf(w)
 		for d, done := explainAfter, false; !done; d = min(2*d, maxExplainPause) {
@@ -78,22 +79,23 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 				kind, known = l.leftoversOf(w)
 			}
 			l.mu.Lock()
-			kept, named := l.anchoredHolds(w), l.childrenOf(w)
+			kept, named := l.anchoredHolds(w), l.orphanNames(w)
 			l.mu.Unlock()
 			if len(kept) == 0 || l.Context.Err() != nil {
 				return
 			}
 			done = known && len(named) == 0
 			for _, f := range kept {
-				if told[f] == kind || named[f] != nil { // nameOrphans says more
+				note := schema.KeptBy{Fence: f, Text: cmp.Or(named[f], text), Kind: kind}
+				if told[f].Text == note.Text && told[f].Kind == kind {
 					continue
 				}
-				err := l.Kept(l.Context, schema.KeptBy{Fence: f, Text: text, Kind: kind})
+				err := l.Kept(l.Context, note)
 				if err != nil {
 					done = false
 					continue
 				}
-				told[f] = kind
+				told[f] = note
 			}
 		}
 	})

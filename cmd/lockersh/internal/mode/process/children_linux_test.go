@@ -15,6 +15,7 @@ export stdio='mkfifo in; lockersh --stdio --lock $A <in >events & exec 3>in; unt
 named() { lockersh --locklist --json | grep -q "kept_by.*($(cat ${1:-pid}))"; }
 free() { lockersh --lock $A --quiet echo free; }
 kept() { await named $1; lockersh --lock $A --try --quiet true; echo $?; >end; free; }
+kind() { await test -s pid; await named; lockersh --locklist --json | sed -n "/kept_by.*($(cat pid))/,/kept_for/s/.*kept_for...//p"; }
 `
 		killed = ` & holder=$!; await test -s pid; kill $holder; `
 	)
@@ -24,6 +25,9 @@ kept() { await named $1; lockersh --lock $A --try --quiet true; echo $?; >end; f
 		{"work in the background", `sh -c "$take; sh work &"; await test -s pid; kept`, "75 free"},
 		{"the subshell that took the lock", `sh -c "($take; sh work; :) & echo \$! >sub; until test -s pid; do sleep 0.05; done"; kept sub`, "75 free"},
 		{"a killed caller of --stdio", `sh -c "$stdio; sh work 3>&- & wait"` + killed + `kept`, "75 free"},
+
+		{"work that nobody has asked for is reported", `sh -c "$take; sh work &"; kind`, `"cut_short",`},
+		{"work that --wait-all awaits is not", `lockersh --lock $A --exec --wait-all 'sh work &'; kind`, `"leftovers",`},
 
 		{"a release", `sh -c "$take; sh work & lockersh --lock $A --release"; free`, "free"},
 		{"a living caller closes its input", `sh -c "$stdio; sh work 3>&- & exec 3>&-; wait" & await test -s pid; free`, "free"},
