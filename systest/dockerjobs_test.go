@@ -106,11 +106,10 @@ kill -TERM -$!
 want "$(lockersh --lock $1 --timeout 30 -- docker inspect -f '{{.State.Status}}' obeys)" exited
 start $1 left
 kill -KILL -$!
-await sh -c 'lockctl why script | grep "may still run"'
+await sh -c 'lockctl why script | grep "container left"'
 if lockersh --lock $1 --try true; then fail 'the lock is held'; fi
 docker stop left
-$(grep -e --docker log | grep -o 'lockctl break [^;]*')
-lockersh --lock $1 --try true`},
+lockersh --lock $1 --timeout 30 true`},
 
 		// The relay outlives a kill of the others, and has the proof that frees the lock.
 		{"orphan", `

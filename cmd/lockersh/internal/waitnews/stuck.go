@@ -93,10 +93,17 @@ func isLeftWork(h api.Hold) bool {
 	return h.KeptFor == api.KeptForCutShort && h.Ending == nil && !h.Stranded && !explain.Silent(h)
 }
 
+func leftWorkAdvice(h *api.Hold) string {
+	if h.Outside { // a plain break waits for a container that lockersh cannot stop
+		return "and if the lock stays held, run " + explain.BreakNowCommand(h.Fence, h.Lock)
+	}
+	return "or run " + explain.BreakCommand(h.Fence, h.Lock) + " if it is a job of lockersh; start a server with setsid, so that it keeps no lock"
+}
+
 func stuckText(h *api.Hold) string {
 	if isLeftWork(*h) {
-		return fmt.Sprintf("%s is held by %s, whose command on %s has ended, but the lock is kept by %s; end that work, or run %s if it is a job of lockersh; start a server with setsid, so that it keeps no lock",
-			explain.Name(h.Lock), explain.Name(h.Owner), explain.Name(h.Host), explain.Name(h.KeptBy), explain.BreakCommand(h.Fence, h.Lock))
+		return fmt.Sprintf("%s is held by %s, whose command on %s has ended, but the lock is kept by %s; end that work, %s",
+			explain.Name(h.Lock), explain.Name(h.Owner), explain.Name(h.Host), explain.Name(h.KeptBy), leftWorkAdvice(h))
 	}
 	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
 }

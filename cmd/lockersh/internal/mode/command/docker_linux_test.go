@@ -76,6 +76,8 @@ told() { grep -c "$1" said; }
 			held 'work of docker'; rm $E/down; free`, "75 free"},
 		{"the engine is unknown", `DOCKER_HOST=ssh://; start -- ./docker run image; noted; kill -KILL -$job
 			await grep -q 'cannot ask its engine' said; held 'work of docker'; obey; free`, "75 free"},
+		{"a later call gives advice that works", `DOCKER_HOST=ssh://; start -- ./docker run image; noted; kill -KILL -$job
+			await why 'work of docker'; lockersh --lock $A --try true 2>said; told 'break --now'; obey; >$E/end; lockersh --lock $A --try -q echo free`, "1 free"},
 		{"the shepherd is killed too", `start 'echo $PPID >shepherd; ./docker run image; true'; noted
 			kill -STOP $job; kill -KILL $(cat shepherd) -$job; held 'may still run'`, "75"},
 		{"a newer job waits", `start --replace --grace 0.1 './docker run image; true'; noted
