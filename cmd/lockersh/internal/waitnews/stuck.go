@@ -97,7 +97,7 @@ func leftWorkAdvice(h *api.Hold) string {
 	if h.Outside { // a plain break waits for a container that lockersh cannot stop
 		return "and if the lock stays held, run " + explain.BreakNowCommand(h.Fence, h.Lock)
 	}
-	return "or run " + explain.BreakCommand(h.Fence, h.Lock) + " if it is a job of lockersh; start a server with setsid, so that it keeps no lock"
+	return "or run " + explain.BreakCommand(h.Fence, h.Lock) + "; start a server with setsid, so that it keeps no lock"
 }
 
 func stuckText(h *api.Hold) string {
