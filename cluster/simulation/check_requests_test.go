@@ -79,7 +79,8 @@ func (j *fateJob) sharesScheduleWith(r *fateJob) bool {
 // isSameOnceJob reports whether a run of r, which shares the schedule, does the work of the call.
 func (j *fateJob) isSameOnceJob(r *fateJob) bool {
 	bothNamed := j.givenName() != "" && r.givenName() != ""
-	return bothNamed || j.user() == r.user() && j.request.Command == r.request.Command && j.usesDo() == r.usesDo()
+	areAlike := j.user() == r.user() && j.request.Command == r.request.Command && j.usesDo() == r.usesDo()
+	return bothNamed || areAlike
 }
 
 // hasNewOnceRules is false if the call may have had its answer in the format of the last release.
@@ -101,7 +102,8 @@ func (j *fateJob) hasTimedOutBehindItsRun() bool {
 	hasWaited := j.request.Once > 0 && !j.request.Retry && j.awaitsResult() && j.undisturbed() && j.isRefusedWith(client.ErrTimeout)
 	return hasWaited && j.hasRival(func(r *fateJob) bool {
 		h := r.lastHold()
-		heldThen := h.job != nil && h.granted.Before(j.leftQueue) && (!h.over || h.ended.After(j.leftQueue))
+		outlastsWait := !h.over || h.ended.After(j.leftQueue)
+		heldThen := h.job != nil && h.granted.Before(j.leftQueue) && outlastsWait
 		return j.sharesScheduleWith(r) && j.isSameOnceJob(r) && heldThen
 	})
 }
@@ -111,14 +113,16 @@ func (j *fateJob) isToldOfSuccess() bool { return errors.Is(j.charge.refusal, cl
 
 // mayReportSuccess is true for finished work, and for a command that has obeyed a signal with the status 0.
 func (j *fateJob) mayReportSuccess() bool {
-	return j.hasSucceeded() || j.lastHold().succeeded || j.signalled && j.work.obeyed
+	hasObeyed := j.signalled && j.work.obeyed
+	return j.hasSucceeded() || j.lastHold().succeeded || hasObeyed
 }
 
 // mayLackSuccess is false while a run goes on in contact, and after the table has taken its success.
 func (j *fateJob) mayLackSuccess() bool {
 	h := j.lastHold()
 	isSuccess := h.succeeded && h.cause == schema.CauseOwner
-	return h.over && !isSuccess || h.endedBySuspension || !j.undisturbed()
+	hasFailed := h.over && !isSuccess
+	return hasFailed || h.endedBySuspension || !j.undisturbed()
 }
 
 // repairs reports whether a job without --once may have made up for the run of r.
@@ -373,7 +377,8 @@ var refusalExcuses = []excuse{
 			return j.mayBeSkippedBy(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
 		}
 		isFalseSuccess := j.awaitsResult() && j.isToldOfSuccess()
-		return j.isRefusedWith(client.ErrSkipped) && !isFalseSuccess && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
+		isSkipped := j.isRefusedWith(client.ErrSkipped) && !isFalseSuccess
+		return isSkipped && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
 	}},
 	{statusesPage, "has come, and the command was not run", func(j *fateJob, _ *holdFate) bool {
 		return j.isRefusedWith(client.ErrReplaced, client.ErrLost, request.ErrGrantEnded) && j.isSuperseded()

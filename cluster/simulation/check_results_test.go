@@ -105,7 +105,8 @@ func (j *fateJob) isUnwanted() bool {
 	hasNext := slices.ContainsFunc(newer, func(next *fateJob) bool { return next.task == j.task })
 	isDropped := j.skipped || j.waitCause == schema.CauseCancelled || j.waitCause == schema.CauseReplaced || j.isRefusedWith(client.ErrSkipped, client.ErrReplaced, client.ErrBusy)
 	asksAgain := j.noRun && hasNext
-	return j.began.IsZero() && (isDropped || j.hasTimedOutBehindItsRun()) || asksAgain
+	neverBegins := j.began.IsZero() && (isDropped || j.hasTimedOutBehindItsRun())
+	return neverBegins || asksAgain
 }
 
 // lastHold returns the zero value for a call that has never had one.

@@ -76,7 +76,8 @@ func (s Service) IsJobOf(h *Hold) bool {
 
 // IsServedBy reports whether the holder runs this service, and needs no person.
 func (s Service) IsServedBy(h *Hold, hosts Hosts, now Millis) bool {
-	isInWindow := s.window == 0 || h.Run != nil && h.Run.Once && h.Run.Covers(s.asked, s.window)
+	isRunOfOnce := h.Run != nil && h.Run.Once
+	isInWindow := s.window == 0 || isRunOfOnce && h.Run.Covers(s.asked, s.window)
 	return s.IsJobOf(h) && isInWindow && h.Standing(hosts, now).Well()
 }
 
