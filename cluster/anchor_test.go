@@ -47,8 +47,8 @@ func newParentAndChild(t testing.TB, addr string) *parentAndChild {
 	defer until.Close()
 	t.Cleanup(func() { wake.Close() })
 	// The child has the connection as descriptor 3. Its input is the pipe, and the child ends
-	// when wake, the writing end, is closed.
-	cmd := exec.Command("sh", "-c", "{ echo; exec cat >/dev/null; } <&4 & exec >&- 4<&- 3>&-; exec sleep 600")
+	// when wake, the writing end, is closed. It leaves the process group, so that only the anchor lets it keep a lock.
+	cmd := exec.Command("sh", "-c", "setsid sh -c 'echo; exec cat >/dev/null' <&4 & exec >&- 4<&- 3>&-; exec sleep 600")
 	cmd.ExtraFiles = []*os.File{file, until}
 	out, err := cmd.StdoutPipe()
 	must(t, err)

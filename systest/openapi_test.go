@@ -156,6 +156,13 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 			routes[method+" "+path] = op
 		}
 	}
+	// Nothing can show that the holder of the example has ended, so its break needs "now".
+	breaking := routes["post /v1/break"].Parameters
+	for i := range breaking {
+		if breaking[i].Name == "now" {
+			breaking[i].Example = true
+		}
+	}
 	f := start(t, farm.Options{Servers: 3, Agents: 1})
 	server, agent := f.Nodes[0], f.Nodes[3]
 	testwait.Within(t, grantTime, "the latest format", func() error {
