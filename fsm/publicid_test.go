@@ -24,7 +24,7 @@ func TestOnlyItsUserReplacesTheSealOfAScript(t *testing.T) {
 			if waits {
 				got = waiters[0].Request.HolderSeal
 			} else {
-				got = holds[0].Details().HolderSeal
+				got = holds[0].HolderSeal()
 			}
 			if got != c.want {
 				t.Errorf("request %d (waits: %v): got the seal %x, want %x", i, waits, got, c.want)

@@ -388,7 +388,7 @@ func (c *Vacate) keepingFields(f *wire.Fields) {
 	c.KeepUnsaved = true
 }
 
-// trouble has the fields of a hold that are zero while its job is well. A Hold points to them, which
+// trouble has the fields of a hold that are zero for most jobs while they are well. A Hold points to them, which
 // saves a tenth of its memory. The setters are for a Hold that is not in the table yet.
 type trouble struct {
 	orphaned *Millis
@@ -400,6 +400,17 @@ type trouble struct {
 	goneAt   Millis      // needs format 13
 
 	attachSent uint64 // Renew.Sent of the latest attachment; most holds never leave their first connection
+	holderSeal Seal   // only the holds of scripts have one; needs format 16
+}
+
+// HolderSeal returns Acquire.HolderSeal of its user's latest request that had one.
+func (h *Hold) HolderSeal() Seal { return h.troubles().holderSeal }
+
+// SetHolderSeal sets the result of [Hold.HolderSeal].
+func (h *Hold) SetHolderSeal(s Seal) {
+	t := h.troubles()
+	t.holderSeal = s
+	h.setTrouble(t)
 }
 
 // Orphaned returns when the death of Process was reported, or nil: see [ProcessGone].Unwatched.
