@@ -6,3 +6,5 @@ package family
 
 // Now returns the present moment.
 func Now() Moment { return Moment{} }
+
+func tick() uint64 { return 0 }
