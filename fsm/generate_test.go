@@ -59,7 +59,7 @@ func (s *script) entry() schema.Entry {
 func (s *script) proposal() schema.Proposal {
 	p := schema.Proposal{Command: s.addYield(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))))}
 	p.Command = s.addPins(p.Command)
-	p.Command = s.addStops(p.Command)
+	p.Command = s.addElsewhere(s.addStops(p.Command))
 	p.Command = s.addRenewHolds(p.Command)
 	if s.next(3) == 0 {
 		return p

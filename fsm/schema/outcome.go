@@ -208,7 +208,7 @@ func (e Event) OfOrder() bool { return e.Kind >= EventOrderOpened && e.Kind <= E
 type Outcome struct {
 	Results []Result
 	Events  []Event
-	Notes   []Note `json:",omitempty"` // of the commands Note and SetSlots; a repeated request has none
+	Notes   []Note `json:",omitempty"` // of the commands Note, SetSlots and NoteElsewhere; a repeated request has none
 }
 
 // Refusal returns a Refused result. It cuts the reason to [MaxReason] bytes, because earlier builds
