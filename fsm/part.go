@@ -160,7 +160,7 @@ func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) s
 	if reason := m.unfitPart(&a); reason != "" {
 		return refused(reason)
 	}
-	w := &schema.Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.Missed(), Request: a, Asked: m.ago(0)}
+	w := &schema.Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.Missed(), Request: a, Asked: m.ago(0), Within: m.enclosing(&a)}
 	if m.format >= formatParts {
 		w.Returned = m.lastReturn(ask, returned || a.Block && a.Turn > 1)
 	}

@@ -152,6 +152,8 @@ type Wait struct {
 
 	Deferred bool   `json:",omitempty"` // its user has a full portion of a fair pool, so it stands behind the other waiters
 	Admitted Millis `json:",omitempty"` // when a fair pool admitted it, with the gaps of the Clock; it ranks by this time
+
+	Within Fence `json:",omitempty"` // like [Hold.Within], at the request's arrival; needs format 16
 }
 
 // Waited returns how long the client has been asking.
@@ -401,6 +403,7 @@ type trouble struct {
 
 	attachSent uint64 // Renew.Sent of the latest attachment; most holds never leave their first connection
 	holderSeal Seal   // only the holds of scripts have one; needs format 16
+	within     Fence  // only steps have one; needs format 16
 }
 
 // HolderSeal returns Acquire.HolderSeal of its user's latest request that had one.
