@@ -26,7 +26,7 @@ func (p *program) dismissCommand() *cobra.Command {
 		Short: "Close the open failures and overdue runs of a job, or silence it for a time",
 		Long: `dismiss says that you know of a job's trouble, so that lockctl jobs --check no longer reports it. An overdue
 job stays quiet until it has run again. NAME can be 'PREFIX*'. A user dismisses the user's own jobs, and an
-administrator those of all users. The history records who has done it.
+operator or administrator those of all users. The history records who has done it.
 
 With --for, the job is not reported for that time. A failure that is still open afterwards shows then. Another
 dismiss ends the silence early.`,
@@ -121,7 +121,7 @@ func (p *program) printDismissed(a api.DismissAnswer, arg, job string, silence t
 // explainDismissal says what has stayed open, and why nothing has changed.
 func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job, hint string, a api.DismissAnswer, silence time.Duration) error {
 	if a.OtherUser != "" && !cmd.Flags().Changed("user") {
-		return fmt.Errorf("%w: a job of %s stays in trouble, because only that user and administrators may dismiss it", errRefused, plain(a.OtherUser))
+		return fmt.Errorf("%w: a job of %s stays in trouble, because only that user, administrators, and operators who may break its lock may dismiss it", errRefused, plain(a.OtherUser))
 	}
 	if a.Count > 0 {
 		return nil

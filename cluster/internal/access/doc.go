@@ -11,8 +11,9 @@
 //   - A node with credentials and without Config.Insecure sends and accepts nothing in
 //     plaintext on its peer port. It never falls back to plaintext.
 //   - Only a node with a server's certificate may open a Raft connection.
-//   - Only an administrator changes the cluster. A caller proves this role by its user id
-//     on a UNIX socket, by a server's certificate, or by a token.
+//   - Only an administrator changes the servers. A caller proves this role by its user id
+//     on a UNIX socket, by a server's certificate, or by a token. An operator has the
+//     rights of on-call staff: see [Right].
 //   - The visitors of a proxy on this host get no rights from its address or user id.
 //   - Unless Config.Break is "any", a name that is only stated ends no hold whose user was proven. A holder
 //     shows by the id of its request that the hold is its own: see [Control.MayActAsOwner].

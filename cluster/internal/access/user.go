@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
@@ -54,10 +55,11 @@ func (c Caller) owns(user, owner string) bool {
 	return c.is(user) || statesBoth
 }
 
-// MayDismiss returns the caller with its name, and the user whose failures it may dismiss. For an administrator,
-// that is the wanted user, where "" means all. A caller without credentials may claim a name where it could break a hold.
-func (a *Control) MayDismiss(c Caller, claimed, wanted string) (_ Caller, user string, err error) {
+// MayDismiss returns the caller with its name, and the user whose failures it may dismiss. With the right [ToDismiss],
+// that is the user of the selection, where "" means all. A caller without credentials may claim a name where it could break a hold.
+func (a *Control) MayDismiss(c Caller, claimed string, s schema.Selection) (_ Caller, user string, err error) {
 	const what = "dismiss failures"
+	wanted, right := s.User, ToDismiss(s.Lock, s.Prefix)
 	if a.cfg.Break != "admin" {
 		c = c.Claiming(claimed)
 	}
@@ -65,14 +67,16 @@ func (a *Control) MayDismiss(c Caller, claimed, wanted string) (_ Caller, user s
 	switch {
 	case err != nil:
 		return c, "", err
-	case c.IsAdmin():
+	case a.Has(c, right):
 		return c, account.AsWord(wanted), nil
 	case c.Role == keys.Reader:
 		return c, "", a.Refuse(c, Permission, what, "a reader cannot dismiss failures: use a token with the role operator")
 	case c.User == "":
 		return c, "", a.Refuse(c, Permission, what, "the node cannot tell who you are: use a key or a token, or ask on a node's host")
+	case wanted != "" && !c.is(wanted) && c.isOperator():
+		return c, "", a.Require(c, right)
 	case wanted != "" && !c.is(wanted):
-		return c, "", a.Refuse(c, Permission, what, "only the user %s and administrators may dismiss these failures, and you are %s",
+		return c, "", a.Refuse(c, Permission, what, "only the user %s, operators and administrators may dismiss these failures, and you are %s",
 			transport.Excerpt(wanted), transport.Excerpt(c.User))
 	}
 	return c, account.AsWord(c.User), nil

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -24,12 +26,14 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 		fail(w, code, err)
 		return
 	}
-	who, user, err := p.access.MayDismiss(who, transport.FromUTF8(req.By), transport.FromUTF8(req.User))
+	jobs := schema.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: transport.FromUTF8(req.User), Job: transport.FromUTF8(req.Job)}
+	who, user, err := p.access.MayDismiss(who, transport.FromUTF8(req.By), jobs)
 	if failDenied(w, err) {
 		return
 	}
+	jobs.User = user
 	c := schema.Dismiss{
-		Selection: schema.Selection{Lock: transport.FromUTF8(req.Lock), Prefix: req.Prefix, User: user, Job: transport.FromUTF8(req.Job)},
+		Selection: jobs,
 		By:        orderedBy(who), For: schema.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
 	}
 	if req.For < 0 {
@@ -51,7 +55,9 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 	case res.Code == schema.Refused:
 		failAdmin(w, Refusal(res.Reason))
 	default:
-		a := api.DismissAnswer{Count: res.Place, Locks: append([]string{}, transport.ListToUTF8(res.Locks)...), User: transport.ToUTF8(user)}
+		isHidden := func(lock string) bool { return user != account.AsWord(who.User) && !p.access.Sees(who, []string{lock}) }
+		shown := slices.DeleteFunc(slices.Clone(res.Locks), isHidden)
+		a := api.DismissAnswer{Count: res.Place, Locks: append([]string{}, transport.ListToUTF8(shown)...), User: transport.ToUTF8(user)}
 		if !p.access.HidesLocks() || who.IsAdmin() {
 			a.OtherUser = transport.ToUTF8(res.Owner)
 		}
