@@ -134,6 +134,9 @@ func (p *program) printQueue(why api.Why) {
 		if v.Away {
 			note = "\tpassed over"
 		}
+		if job := explain.WithJob("", v.Job, why.Lock); job != "" {
+			note += "\t" + plain(job)
+		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s%s\n", place, plain(v.Owner), explain.Wish(v), v.Priority, duration(v.Waited), note+reasonCell(v.Reason))
 	}
 	w.Flush()
