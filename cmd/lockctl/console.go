@@ -6,11 +6,15 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lockerd/lockerd/cmd/lockctl/internal/desk"
 )
+
+// tokenWait is how long the console waits at its start for the check of its token.
+const tokenWait = 2 * time.Second
 
 func (p *program) consoleCommand() *cobra.Command {
 	var port int
@@ -48,6 +52,12 @@ func (p *program) serveConsole(ctx context.Context, port int, openBrowser bool) 
 	_, err = node.Status(ctx) // a wrong key or address is reported here, and not in the browser
 	if err != nil {
 		return err
+	}
+	checking, cancel := context.WithTimeout(ctx, tokenWait)
+	defer cancel()
+	refusal := desk.TokenRefusal(checking, node) // the status may be open to everybody
+	if refusal != "" {
+		return fmt.Errorf("%w: %s", errRefused, plain(refusal))
 	}
 	ln, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port))
 	if err != nil {

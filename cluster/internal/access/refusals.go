@@ -76,6 +76,9 @@ func IsDenied(err error) bool { return errors.As(err, new(*Denied)) }
 // request. The format and its arguments say why it is refused.
 func (a *Control) Refuse(c Caller, reason Reason, what, format string, args ...any) error {
 	text := transport.Printable(fmt.Sprintf(format, args...))
+	if c.onlyAsks {
+		return &Denied{Reason: reason, Text: text}
+	}
 	switch n := a.refused.note(reason); {
 	case n <= logLines:
 		a.log.Warn("refused", "what", what, "who", c.String(), "from", c.From, "reason", string(reason), "why", text)

@@ -1,6 +1,8 @@
 package adminhttp
 
 import (
+	"cmp"
+	"errors"
 	"net/http"
 
 	"github.com/lockerd/lockerd/cluster/internal/console"
@@ -11,12 +13,35 @@ func isProbe(r *http.Request) bool {
 	return r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics"
 }
 
-// checkPrivate enforces lockerd --http-private. It checks a token only if the connection proves too
-// little, because that check needs a leader.
-func (p *webPort) checkPrivate(r *http.Request) error {
+// admit enforces lockerd --http-private. If it returns false, it has answered the request. It checks a token only if the
+// connection proves too little, because that check needs a leader.
+func (p *webPort) admit(w http.ResponseWriter, r *http.Request) bool {
 	if !p.access.HTTPIsPrivate() || isProbe(r) || console.IsStatic(r) || !connected(r).IsStranger() {
-		return nil
+		return true
 	}
+	var err error
+	if !console.IsNavigation(r) { // which is no refusal for the audit log, because each page of a signed-in user begins so
+		err = p.checkReader(r)
+		if err == nil {
+			return true
+		}
+	}
+	if !console.ServeSignIn(w, r, err) {
+		failNode(w, cmp.Or(err, errNoFrame))
+	}
+	return false
+}
+
+var errNoFrame = errors.New("cannot render the page")
+
+// checkToken answers GET /console/token, with which lockctl console tests its token.
+func (p *webPort) checkToken(w http.ResponseWriter, r *http.Request) {
+	if _, ok := p.caller(w, r); ok {
+		w.WriteHeader(http.StatusNoContent)
+	}
+}
+
+func (p *webPort) checkReader(r *http.Request) error {
 	c, err := p.identify(r)
 	if err != nil {
 		return err

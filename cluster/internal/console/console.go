@@ -3,7 +3,7 @@
 // The node renders every page, so a page works without script. The script fetches the page again
 // when a stream announces a change, or after five seconds. So the browser's work depends on the size
 // of a page, and not on the number of locks or events. The script also signs the viewer in, and sends
-// an administrator's actions to the HTTP API.
+// the viewer's actions to the HTTP API.
 //
 // An agent lets the leader render the parts that show the table: see [Delegator].
 //
@@ -22,7 +22,6 @@ import (
 	"bytes"
 	"context"
 	"embed"
-	"errors"
 	"fmt"
 	"html/template"
 	"net/http"
@@ -83,8 +82,8 @@ type Console struct {
 	node     Node
 	identify Identify
 
-	// rights is for serve alone. A body uses page.sight, because its viewer may have come through an agent.
-	rights func(access.Caller) (sight access.Sight, hides bool)
+	// control is nil on the leader's side of Draw. So a body uses page.sight and page.Rights.
+	control *access.Control
 
 	drawing chan struct{} // has an element for each running Draw
 
@@ -99,11 +98,7 @@ type Console struct {
 
 // New returns a console. It starts no goroutine: see [Console.Attach]. [Console.Draw] needs only the node.
 func New(node Node, control *access.Control, identify Identify) *Console {
-	c := &Console{node: node, identify: identify, drawing: make(chan struct{}, maxDrawing), states: states{node: node, turn: make(chan struct{}, 1)}}
-	c.rights = func(who access.Caller) (access.Sight, bool) {
-		return control.Sight(who), control.HidesLocks() && !who.IsAdmin()
-	}
-	return c
+	return &Console{node: node, identify: identify, control: control, drawing: make(chan struct{}, maxDrawing), states: states{node: node, turn: make(chan struct{}, 1)}}
 }
 
 //go:embed web
@@ -136,6 +131,7 @@ func (c *Console) Register(m *http.ServeMux) {
 	for name, k := range kinds {
 		m.HandleFunc("GET "+k.path, c.serve(name))
 	}
+	m.HandleFunc("GET /console/outcome", c.serveOutcome)
 	m.HandleFunc("GET /console/changes", c.changes.stream)
 	for name, kind := range map[string]string{"style.css": "text/css", "script.js": "text/javascript"} {
 		m.HandleFunc("GET /console/"+name, func(w http.ResponseWriter, r *http.Request) {
@@ -153,6 +149,8 @@ type page struct {
 	Status      api.Status
 	Verdict     verdict
 	Who         access.Caller
+	Rights      access.Rights
+	Closed      bool     // the viewer is not admitted, so the page is only a frame
 	Notes       []string // what the page lacks, and why
 	HasTable    bool
 	Recording   bool
@@ -209,7 +207,8 @@ func (c *Console) serve(kind string) http.HandlerFunc {
 		}
 		p.Recording, p.zone, p.FromProgram = c.changes.running(), zoneOf(r), isFromProgram(r)
 		code := c.signIn(r, p)
-		p.sight, p.Hides = c.rights(p.Who)
+		p.sight, p.Rights = c.control.Sight(p.Who), c.control.Rights(p.Who)
+		p.Hides = c.control.HidesLocks() && !p.Who.IsAdmin()
 		p.show(s)
 		p.Verdict = c.withJobs(verdictOf(s.status), p)
 		if s.delegator != nil && kinds[kind].showsTable {
@@ -250,11 +249,7 @@ func (c *Console) signIn(r *http.Request, p *page) (code int) {
 	if p.Who, err = c.identify(r.WithContext(ctx)); err == nil {
 		return http.StatusOK
 	}
-	p.Notes = append(p.Notes, "You are not signed in: "+err.Error())
-	if denied := new(access.Denied); errors.As(err, &denied) {
-		return http.StatusUnauthorized
-	}
-	return http.StatusOK
+	return p.noteRefusal(err, http.StatusOK)
 }
 
 // readQuery returns the value of a query parameter. The value may have any bytes, as the name of

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net/url"
 	"slices"
 	"time"
@@ -38,14 +37,13 @@ func (p *page) host(g *hosts.Group, left hosts.Left) hostRow {
 		r.Contact = span(time.Now().UnixMilli()-r.Heard).String() + " ago"
 	}
 	if r.Bad = g.Record.State >= schema.HostUnwatched && r.Holds > 0; r.Bad {
+		r.Forget = p.forgetButton(r.Host)
 		if r.SelfFreeing < r.Holds {
 			r.Command = explain.ForgetCommand(r.Name)
 		} else {
 			r.Left = left.Of(g)
-			r.Advice = explain.HostAdvice(r.Host)
+			r.Advice = p.Advice(explain.HostAdvice(r.Host))
 		}
-		r.Forget = p.action("Forget", fmt.Sprintf("Is %s really down? Its holds (%d) end, and other jobs get the locks. A hold with --failover lasts until its job must have paused.", explain.Name(r.Name), r.Holds),
-			"/v1/forget", api.ForgetRequest{Host: r.Name, Boot: r.Boot})
 	}
 	r.Name = transport.FromUTF8(r.Name)
 	return r

@@ -48,6 +48,7 @@ type jobRow struct {
 	Strip                  []runRow      // the oldest first
 	Faults                 some[*runRow] // the open ones of named jobs
 	Unnamed                some[*runRow] // the latest open one of the other jobs
+	Dismiss                *action
 }
 
 // OtherSuccess reports whether one of the open failures has outlasted a success.
@@ -212,6 +213,7 @@ func (c *Console) job(ctx context.Context, p *page) any {
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
 	r := jobRow{Job: j, Name: name, Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
+	r.Dismiss = p.dismissButton(j)
 	fault := func(f api.OpenFailure) *runRow {
 		row := p.run(name, &f.Last)
 		row.Outcome = explain.Failure(f.Last)

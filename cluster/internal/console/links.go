@@ -7,7 +7,7 @@ import (
 )
 
 // linkAttributes are the attributes whose values are addresses on this node.
-var linkAttributes = []string{"href", "src", "action", "data-path"}
+var linkAttributes = []string{"href", "src", "action", "data-path", "data-outcome"}
 
 // relativeLinks makes the links of a rendered page relative to the page's path. The page then works
 // under any path that a reverse proxy gives it, and templates can write links from the root.

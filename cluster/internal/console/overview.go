@@ -120,8 +120,7 @@ func (p *page) order(o api.OrderInfo) orderRow {
 	if o.LeftMS != nil {
 		r.Left = span(*o.LeftMS).String()
 	}
-	r.Thaw = p.action("Thaw", fmt.Sprintf("End order %d (%s by %s)?", o.ID, shortName(o.Action), shortName(o.By)),
-		"/v1/orders/thaw", api.ThawRequest{ID: o.ID})
+	r.Thaw = p.thawButton(o)
 	return r
 }
 
@@ -147,7 +146,7 @@ func (p *page) pause(v api.Pause) pauseRow {
 	default:
 		r.What = "locks that begin with " + name
 	}
-	r.Resume = p.action("Resume", "Resume grants for "+r.What+"?", "/v1/resume", api.PauseRequest{Scope: v.Scope, Name: v.Name, Slots: v.Slots})
+	r.Resume = p.resumeButton(api.PauseRequest{Scope: v.Scope, Name: v.Name, Slots: v.Slots}, r.What)
 	return r
 }
 

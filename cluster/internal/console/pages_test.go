@@ -134,7 +134,7 @@ func TestNobodySeesTheSecretOfATicket(t *testing.T) {
 	}
 }
 
-func TestOnlyAdministratorsSeeArgumentsAndButtons(t *testing.T) {
+func TestOnlyAdministratorsSeeArguments(t *testing.T) {
 	s := serve(t)
 	s.With(func(f *consoletest.Facts) { f.Commands = map[int32]string{1: "/usr/bin/mysqldump --password=hunter2"} })
 	s.Take("alice", "h", 1, "a")
@@ -143,7 +143,7 @@ func TestOnlyAdministratorsSeeArgumentsAndButtons(t *testing.T) {
 	for _, path := range []string{"/", "/console/lock?name=a"} {
 		s.check(path, s.Token(keys.Admin), "--password=hunter2", "/v1/break") // this fills the cache
 		for _, token := range []string{"", s.Token(keys.Operator)} {
-			s.check(path, token, "<code>mysqldump</code>", "!hunter2", "!/v1/break")
+			s.check(path, token, "<code>mysqldump</code>", "!hunter2")
 		}
 	}
 	s.check("/console/search?q=hunter", "", "!alice")
@@ -209,7 +209,7 @@ func TestPageIsUsefulWithoutLeader(t *testing.T) {
 		f.Status.Ready, f.Status.Reason, f.Status.LeaderID, f.Orders = false, "no leader", "", []api.OrderInfo{{ID: 1}}
 	})
 	s.check("/", "", "Not ready: no leader", "own copy", "Open orders: 1", "alice")
-	s.check("/", s.Token(keys.Admin), "not signed in", "alice", "!/v1/break")
+	s.check("/", s.Token(keys.Admin), "Your token counts again", "alice", "!/v1/break")
 }
 
 func TestAgentShowsLocksWithoutCharts(t *testing.T) {

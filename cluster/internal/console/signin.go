@@ -1,10 +1,14 @@
 package console
 
+// This file serves the viewers whom a private HTTP port has not admitted.
+//
+// A browser adds no token to a navigation, so every page begins as an empty frame. Its script then
+// fetches the page with the stored token, or asks for one.
+
 import (
 	"bytes"
 	"errors"
 	"net/http"
-	"strings"
 
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/transport"
@@ -19,24 +23,58 @@ func IsStatic(r *http.Request) bool {
 // own key or token, so the page offers no way to sign in.
 func isFromProgram(r *http.Request) bool { return r.Header.Get(transport.ProgramHeader) != "" }
 
-// ServeSignIn answers a viewer who may not read the HTTP port with an empty page, on which the viewer
-// can sign in. It writes nothing, and returns false, if the request is not for the console.
+// kindOf returns the kind of page that a request asks for, or "".
+func kindOf(r *http.Request) string {
+	for name, k := range kinds {
+		isPath := k.path == r.URL.Path || k.path == r.URL.Path+"{$}"
+		if isPath && r.Method == http.MethodGet {
+			return name
+		}
+	}
+	return ""
+}
+
+// IsNavigation reports whether a request for a page has no credentials, and may get them from the page's script.
+func IsNavigation(r *http.Request) bool {
+	return kindOf(r) != "" && r.Header.Get("Authorization") == "" && !isFromProgram(r)
+}
+
+// ServeSignIn answers with the frame of a page, which shows nothing of the cluster. refusal is nil for a navigation.
+// It writes nothing, and returns false, if the request is not for a page.
 func ServeSignIn(w http.ResponseWriter, r *http.Request, refusal error) bool {
-	if r.URL.Path != "/" && !strings.HasPrefix(r.URL.Path, "/console/") {
+	kind := kindOf(r)
+	if kind == "" {
 		return false
 	}
-	// With a map, the template leaves out every part whose data is missing.
-	empty := map[string]any{"Kind": "overview", "FromProgram": isFromProgram(r), "Notes": []string{"You are not signed in: " + refusal.Error()}}
-	var b bytes.Buffer
-	if templates.ExecuteTemplate(&b, "page", empty) != nil {
-		return false
+	p, err := newPage(kind, r.URL.RawQuery)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return true
 	}
+	p.Closed, p.FromProgram = true, isFromProgram(r)
 	code := http.StatusForbidden
-	if denied, ok := errors.AsType[*access.Denied](refusal); !ok {
-		code = http.StatusServiceUnavailable
-	} else if denied.Reason == access.BadToken {
-		code = http.StatusUnauthorized
+	if refusal != nil {
+		code = p.noteRefusal(refusal, http.StatusServiceUnavailable)
+	}
+	var b bytes.Buffer
+	if templates.ExecuteTemplate(&b, "page", p) != nil {
+		return false
 	}
 	writePage(w, r, code, b.Bytes())
 	return true
+}
+
+// noteRefusal says why the viewer lacks the rights of a token, and returns the HTTP status. That is inDoubt if
+// the token could not be checked.
+func (p *page) noteRefusal(err error, inDoubt int) (code int) {
+	denied, ok := errors.AsType[*access.Denied](err)
+	if !ok {
+		p.Notes = append(p.Notes, "Your token counts again when the cluster answers: "+err.Error())
+		return inDoubt
+	}
+	p.Notes = append(p.Notes, "You are not signed in: "+err.Error())
+	if denied.Reason == access.BadToken {
+		return http.StatusUnauthorized
+	}
+	return http.StatusForbidden
 }

@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"html/template"
 	"net/url"
@@ -77,19 +76,6 @@ func shorten(s string, n int) string {
 		end--
 	}
 	return s[:end] + "…"
-}
-
-// action is a button that sends a request to the HTTP API. The node encodes the request's body.
-// The page's script must not, because a JavaScript number cannot represent every fence exactly.
-type action struct{ Label, Question, Path, Body string }
-
-// action returns a button for an administrator, and nil for any other viewer.
-func (p *page) action(label, question, path string, request any) *action {
-	if !p.Who.IsAdmin() {
-		return nil
-	}
-	body, _ := json.Marshal(request) // the API's request types can always be encoded
-	return &action{Label: label, Question: question, Path: path, Body: string(body)}
 }
 
 // some is a list that was truncated for display.

@@ -1,24 +1,60 @@
-// Keeps the page up to date, and sends an administrator's actions. The node renders all HTML.
+// Keeps the page up to date, and sends the viewer's actions. The node renders all HTML.
 "use strict";
 
 const $ = (id) => document.getElementById(id);
 const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
-const changes = new URL("changes", document.currentScript.src); // a proxy may serve the console under a path
+const root = new URL(".", document.currentScript.src); // a proxy may serve the console under a path
 
-// The token is in sessionStorage and not in a cookie: a browser would send a cookie to every
-// port of this host.
-const token = () => sessionStorage.getItem("token");
-const credentials = () => (token() ? { Authorization: "Bearer " + token() } : {});
+// The token is in localStorage, which all tabs of this origin share. It is not in a cookie: a browser would send a cookie
+// to every port of this host, and with the requests of other pages. The keys keep two consoles of one origin apart.
+const tokenKey = "token " + root.pathname, resultsKey = "results " + root.pathname;
+let token = localStorage.getItem(tokenKey);
+const credentials = () => (token ? { Authorization: "Bearer " + token } : {});
 
 function say(text) {
 	$("message").textContent = text;
 	$("message").hidden = !text;
 }
 
+// setToken signs all tabs in, or out.
 function setToken(text) {
-	if (text) sessionStorage.setItem("token", text);
-	else sessionStorage.removeItem("token");
-	$("session").textContent = text ? "Sign out" : "Sign in";
+	if (text) localStorage.setItem(tokenKey, text);
+	else localStorage.removeItem(tokenKey);
+	followToken();
+}
+
+// followToken adopts the stored token. It first removes all that the former token has shown, because the node may not answer.
+function followToken() {
+	const stored = localStorage.getItem(tokenKey);
+	if (stored === token) return;
+	if (token) {
+		for (const id of ["top", "main"]) $(id).replaceChildren();
+		$("main").removeAttribute("data-live");
+		results = [];
+		showResults();
+	}
+	token = stored;
+	if (token) say("");
+	showSession();
+	refresh();
+	listen();
+}
+
+const isClosed = () => $("main").hasAttribute("data-closed");
+
+function showSession() {
+	const asks = !token && isClosed() && !$("session").disabled;
+	$("session").textContent = token ? "Sign out" : "Sign in";
+	$("session").hidden = $("session").disabled || asks;
+	if (asks) askForToken();
+	else if (token) $("sign-in").hidden = true;
+}
+
+function askForToken() {
+	if (!isSecureContext) return say("A token must not cross the network without TLS. Use https, or an SSH tunnel to localhost.");
+	if (!$("sign-in").hidden) return;
+	$("sign-in").hidden = false;
+	$("token").focus();
 }
 
 // purpose says what a link or an action's button does. It is empty for other nodes.
@@ -51,18 +87,20 @@ function update(page) {
 const showEndOfOutput = () => $("tail")?.scrollIntoView({ block: "nearest" });
 
 async function load() {
-	const sent = token();
+	const sent = token;
 	const headers = { ...credentials(), "Time-Zone": Intl.DateTimeFormat().resolvedOptions().timeZone };
 	const answer = await fetch(location.href, { headers, signal: AbortSignal.timeout(20000) });
 	const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-	if (sent !== token()) return; // the user has signed in or out, and another load follows
+	if (sent !== token) return; // the user has signed in or out, and another load follows
 	if (answer.status === 401) {
-		setToken("");
 		say([...page.querySelectorAll("#notes > .note")].pop().textContent);
-		return refresh();
+		return setToken("");
 	}
 	if (!page.getElementById("sign-in")) throw new Error(answer.statusText);
+	const wasLive = isLive();
 	update(page);
+	showSession();
+	if (!wasLive && isLive()) listen();
 }
 
 // refresh reloads the page's content, one load at a time. A timer also calls it, because health and
@@ -76,6 +114,7 @@ function refresh() {
 	wanted = false;
 	load().then(() => true, () => false).then((ok) => {
 		$("lost").hidden = ok;
+		document.documentElement.classList.remove("awaits-token");
 		loading = false;
 		if (wanted) refresh();
 		else timer = setTimeout(refresh, 5000);
@@ -85,13 +124,14 @@ function refresh() {
 // listen calls refresh whenever the node announces a change. A hidden tab closes its stream,
 // because a browser opens only six connections to a host.
 let stream;
+const isLive = () => $("main").hasAttribute("data-live");
 async function listen() {
 	stream?.abort();
 	const { signal } = (stream = new AbortController());
 	while (!signal.aborted && !document.hidden) {
-		if ($("main").hasAttribute("data-live")) {
+		if (isLive()) {
 			try {
-				const answer = await fetch(changes, { headers: credentials(), signal });
+				const answer = await fetch(new URL("changes", root), { headers: credentials(), signal });
 				const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
 				for (let part; !(part = await reader.read()).done; ) if (answer.ok && part.value.trim()) refresh();
 			} catch {
@@ -102,51 +142,131 @@ async function listen() {
 	}
 }
 
-async function act({ path, body, question }) {
-	if (!confirm(question)) return;
-	try {
-		const answer = await fetch(path, { method: "POST", body, headers: { ...credentials(), "Content-Type": "application/json" } });
-		say(answer.ok ? "Done." : "The request failed: " + (await answer.json()).error);
-	} catch {
-		say("The node gave no valid answer. The request may or may not have been carried out.");
+// results has one entry for each action of this tab, the newest first. They outlast a change of page.
+// The states are those of outcome.go, and "sending" and "failed".
+let results = JSON.parse(sessionStorage.getItem(resultsKey) ?? "[]");
+const maxDone = 20;
+const noAnswer = "The node gave no valid answer, so the request may or may not have been carried out.";
+
+function showResults() {
+	const old = results.filter((result) => result.state === "done").slice(maxDone);
+	results = results.filter((result) => !old.includes(result));
+	sessionStorage.setItem(resultsKey, JSON.stringify(results));
+	const list = $("results").cloneNode();
+	for (const { subject, title, state, text } of results) {
+		const add = (parent, name, fields) => parent.appendChild(Object.assign(document.createElement(name), fields));
+		const row = add(list, "li", { className: state }), line = add(row, "span");
+		add(line, "b", { textContent: title + ": " });
+		line.append(text);
+		add(row, "button", { textContent: "Close" }).dataset.body = subject;
 	}
-	refresh();
+	morph($("results"), list);
 }
 
-document.addEventListener("click", (e) => e.target.matches("button.action") && act({ ...e.target.dataset }));
-document.addEventListener("visibilitychange", () => (listen(), refresh()));
+function report(result, state, text) {
+	Object.assign(result, { state, text });
+	showResults();
+}
 
-$("session").addEventListener("click", () => {
-	say("");
-	if (token()) {
-		setToken("");
-		refresh();
-	} else if (!isSecureContext) {
-		say("A token must not cross the network without TLS. Use https, or an SSH tunnel to localhost.");
-	} else {
-		$("sign-in").hidden = !$("sign-in").hidden;
-		$("token").focus();
+// send posts a request. Requests wait for each other, so that a cluster without a leader cannot use up the browser's connections.
+let sending = 0;
+async function send(url, body) {
+	const headers = { ...credentials(), "Content-Type": "application/json" };
+	while (sending >= 2) await sleep(50);
+	sending++;
+	try {
+		const answer = await fetch(url, { method: "POST", body, headers, signal: AbortSignal.timeout(40000) });
+		return { status: answer.status, error: answer.ok ? "" : (await answer.json()).error };
+	} catch {
+		return { error: noAnswer };
+	} finally {
+		sending--;
 	}
-});
+}
 
-$("sign-in").addEventListener("submit", (e) => {
-	e.preventDefault();
+async function act({ path, body, question, subject, title, outcome, done, asksReason }) {
+	const reason = asksReason ? prompt(question) : confirm(question);
+	if (reason === null || reason === false) return;
+	if (asksReason) body = JSON.stringify({ ...JSON.parse(body), reason });
+	const result = { subject, title, outcome: outcome && new URL(outcome, location.href).href };
+	results = [result, ...results.filter((other) => other.subject !== subject || other.state === "failed")];
+	report(result, "sending", "The request is under way.");
+	$("results").scrollTop = 0;
+	const { status, error } = await send(path, body);
+	const isRefused = [400, 401, 403].includes(status);
+	result.error = error;
+	if (outcome && !isRefused) report(result, "pending", result.text); // the cluster's state tells the rest, also after a lost answer
+	else if (error) report(result, "failed", error.replace(/(add|use) --now/, "press Break now"));
+	else report(result, "done", done);
+	refresh();
+	follow();
+}
+
+// follow asks for the outcome of each open action, one at a time, until none is left.
+let following = false;
+async function follow() {
+	const open = () => results.filter((result) => ["pending", "stuck", "untouched"].includes(result.state));
+	if (following) return;
+	for (following = true; open().length; await sleep(1000)) {
+		for (const result of document.hidden ? [] : open()) {
+			try {
+				const answer = await fetch(result.outcome, { headers: credentials(), signal: AbortSignal.timeout(20000) });
+				const { state, text } = await answer.json();
+				if (!state) throw new Error(answer.statusText);
+				report(result, state, state === "untouched" && result.error ? `${text} (${result.error})` : text);
+			} catch {
+				report(result, "pending", "The result is not known yet, because the cluster does not answer.");
+			}
+		}
+	}
+	following = false;
+}
+
+function signIn(event) {
+	event.preventDefault();
 	const text = $("token").value.trim();
 	if (!/^[!-~]+$/.test(text)) return say("This is not a token. Paste the output of lockctl token.");
-	say("");
-	setToken(text);
 	$("token").value = "";
-	$("sign-in").hidden = true;
-	refresh();
-});
+	setToken(text);
+}
 
+function toggleSession() {
+	say("");
+	if (token) setToken("");
+	else if ($("sign-in").hidden) askForToken();
+	else $("sign-in").hidden = true;
+}
+
+function click({ target }) {
+	if (target.matches("button.action")) act({ ...target.dataset });
+	if (!target.matches("#results button")) return;
+	results.splice([...$("results").children].indexOf(target.parentNode), 1);
+	showResults();
+}
+
+function start() {
+	document.addEventListener("click", click);
+	document.addEventListener("visibilitychange", () => (listen(), refresh()));
+	for (const event of ["storage", "pageshow"]) addEventListener(event, followToken);
+	$("session").addEventListener("click", toggleSession);
+	$("sign-in").addEventListener("submit", signIn);
+	$("lost").textContent = $("session").disabled
+		? "lockctl console has ended, or reaches no node. The page below is old."
+		: "This node does not answer. The page below is old. Try the console of another node.";
+	if (isClosed() && !token && !$("session").disabled) results = [];
+	for (const result of results.filter(({ state }) => state === "sending")) { // the page was left before the answer
+		Object.assign(result, { state: result.outcome ? "pending" : "failed", text: noAnswer });
+	}
+	showSession();
+	showResults();
+	showEndOfOutput();
+	if (token || document.querySelector("#history, .until")) refresh(); // the first request had no token and no time zone
+	else timer = setTimeout(refresh, 5000);
+	listen();
+	follow();
+}
+
+// This runs before the first paint, so a signed-in user never sees the page for strangers.
 document.documentElement.classList.add("scripted");
-$("lost").textContent = $("session").disabled
-	? "lockctl console has ended, or reaches no node. The page below is old."
-	: "This node does not answer. The page below is old. Try the console of another node.";
-$("session").hidden = $("session").disabled;
-setToken(token());
-showEndOfOutput();
-if (token() || document.querySelector("#history, .until")) refresh(); // the first request had no token and no time zone
-else timer = setTimeout(refresh, 5000);
-listen();
+document.documentElement.classList.toggle("awaits-token", !!token);
+document.addEventListener("DOMContentLoaded", start);

@@ -1,0 +1,175 @@
+package console
+
+// This file tells what has come of an action. The script asks again and again, so no request waits for a job.
+// The answers come from the cluster's state, and so stay true if the answer to the action itself was lost.
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/question"
+	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/transport"
+)
+
+// outcome is the answer to GET /console/outcome.
+type outcome struct {
+	State string `json:"state"`
+	Text  string `json:"text"` // printable
+}
+
+// The values of outcome.State. The script asks until it is done.
+const (
+	underWay  = "pending"
+	stuck     = "stuck"     // a person must act
+	untouched = "untouched" // the action has had no effect
+	done      = "done"
+)
+
+func outcomeOf(state, format string, args ...any) outcome {
+	return outcome{state, fmt.Sprintf(format, args...)}
+}
+
+func outcomeURL(about url.Values) string { return "/console/outcome?" + about.Encode() }
+
+func (c *Console) serveOutcome(w http.ResponseWriter, r *http.Request) {
+	about := r.URL.Query()
+	name := about.Get("name")
+	id, _ := strconv.ParseUint(about.Get("id"), 10, 64) // no hold or order has the number 0
+	isKnown := about.Get("of") == "thaw" || name != "" && slices.Contains([]string{"break", "forget"}, about.Get("of"))
+	if !isKnown || len(name) > schema.MaxName {
+		http.Error(w, "the query names no action", http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), clusterWait, fmt.Errorf("no answer within %v", clusterWait))
+	defer cancel()
+	who, err := c.identify(r.WithContext(ctx))
+	var o outcome
+	switch {
+	case access.IsDenied(err):
+		http.Error(w, err.Error(), http.StatusUnauthorized)
+		return
+	case err != nil:
+	case about.Get("of") == "break":
+		o, err = c.breakOutcome(ctx, c.control.Sight(who), name, id)
+	case about.Get("of") == "forget":
+		o, err = c.forgetOutcome(ctx, c.control.Sight(who), name, about.Get("boot"))
+	default:
+		o, err = c.thawOutcome(ctx, id)
+	}
+	if err != nil {
+		o = outcomeOf(underWay, "The result is not known yet: %s.", transport.Printable(err.Error()))
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(o) // if this fails, the client has gone
+}
+
+func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock string, fence uint64) (outcome, error) {
+	if !sight.Sees([]string{lock}) {
+		return outcome{}, errors.New("a lock rule hides this name from you")
+	}
+	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Locks, Sight: sight, Lock: lock})
+	if err != nil {
+		return outcome{}, err
+	}
+	holds, name := a.Locks.Holds, shortName(lock)
+	if i := slices.IndexFunc(holds, func(h api.Hold) bool { return h.Fence == fence }); i >= 0 {
+		return stillHeld(name, holds[i]), nil
+	}
+	job := "its job has not reported an end, and may still run"
+	if c.hasReportedEnd(ctx, sight, lock, fence) {
+		job = "its job has ended"
+	}
+	if len(holds) > 0 {
+		return outcomeOf(done, "The hold is over; %s. Another job holds %s.", job, name), nil
+	}
+	return outcomeOf(done, "%s is free; %s.", name, job), nil
+}
+
+// hasReportedEnd reports whether the history has the exit status of a run.
+func (c *Console) hasReportedEnd(ctx context.Context, sight access.Sight, lock string, fence uint64) (ended bool) {
+	q := history.Query{Lock: []byte(lock), Fence: schema.Fence(fence)}
+	_, _ = history.Source(c.node.History).Output(ctx, q, sight.Sees, func(r *history.Record) error {
+		ended = r.Describe(false).Status != nil
+		return errOthersRun // the output is not needed
+	}, false)
+	return ended
+}
+
+func stillHeld(name string, h api.Hold) outcome {
+	e := h.Ending
+	if e == nil || e.Cause != schema.CauseBroken.String() {
+		return outcomeOf(untouched, "%s is still held, and is not broken: press its button again.", name)
+	}
+	left := e.Left
+	if e.NoticeLeft != nil {
+		left = *e.NoticeLeft
+	}
+	switch {
+	case e.Awaits == api.AwaitsGuests:
+		return outcomeOf(underWay, "%s is still held, until the jobs inside that hold have ended.", name)
+	case explain.Silent(h), explain.AwaitsWrites(h), h.Stranded:
+		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h)))
+	case !e.Late && left > 0:
+		return outcomeOf(underWay, "%s is still held: its job has at most %v to end.", name, span(left))
+	case h.PID == 0:
+		return outcomeOf(stuck, "%s is still held: end its job, or press Break now.", name)
+	}
+	return outcomeOf(stuck, "%s is still held: end pid %d on %s, or press Break now.", name, h.PID, explain.Name(h.Host))
+}
+
+func (c *Console) forgetOutcome(ctx context.Context, sight access.Sight, host, boot string) (outcome, error) {
+	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Sight: sight})
+	if err != nil {
+		return outcome{}, err
+	}
+	name := shortName(host)
+	if !slices.ContainsFunc(a.Hosts.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.Boot == boot && h.Holds > 0 }) {
+		return outcomeOf(done, "The holds of %s have ended.", name), nil
+	}
+	a, err = c.node.Inquire(ctx, question.Question{Topic: question.Locks, Sight: sight, Host: host})
+	var locks []string
+	var left int64
+	for _, h := range keep(a.Locks.Holds, func(h api.Hold) bool { return h.Ending != nil }) {
+		locks, left = append(locks, transport.FromUTF8(h.Lock)), max(left, h.Ending.Left)
+	}
+	if locks == nil {
+		return outcomeOf(untouched, "%s still has its holds: press Forget again.", name), err
+	}
+	return outcomeOf(underWay, "%s still holds %s for up to %v, until its jobs must have paused. If it is certainly down, press Break now on each hold.",
+		name, elide(strings.Join(locks, ", "), maxPhrase), span(left)), err
+}
+
+func (c *Console) thawOutcome(ctx context.Context, id uint64) (outcome, error) {
+	list, err := c.node.Orders(ctx, true)
+	i := slices.IndexFunc(list, func(o api.OrderInfo) bool { return o.ID == id })
+	switch {
+	case i < 0:
+		return outcomeOf(done, "Order %d is no longer open.", id), err
+	case list[i].State == api.OrderThawing:
+		return outcomeOf(underWay, "Order %d is thawing: %s.", id, nodeStates(list[i])), err
+	case list[i].State != api.OrderClosed:
+		return outcomeOf(untouched, "Order %d is still open: press Thaw again.", id), err
+	}
+	return outcomeOf(done, "Order %d has ended: %s.", id, nodeStates(list[i])), err
+}
+
+// nodeStates says what each node has reported. An order can close without the report of a disconnected node.
+func nodeStates(o api.OrderInfo) string {
+	parts := describe(o.Nodes, topParts, func(n api.OrderNode) string { return shortName(n.Node) + " is " + shortName(n.State) })
+	if parts.More > 0 {
+		parts.Rows = append(parts.Rows, fmt.Sprintf("and lockctl orders --all lists %d more", parts.More))
+	}
+	return strings.Join(parts.Rows, ", ")
+}
