@@ -5,6 +5,7 @@ package access
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/lockerd/lockerd/fsm/schema"
 )
@@ -12,11 +13,9 @@ import (
 // Rights is what one caller may change. Like [Sight], it lets a server apply the rules of an agent.
 // It only predicts: each request is checked when it comes.
 type Rights struct {
-	Operates bool // drain, pause, resume and forget
-	Thaws    bool
-
-	Dismisses    bool // the failures of User
-	DismissesAll bool
+	Operates  bool // it has each [Right], but not for Unbreakable locks
+	Thaws     bool
+	Dismisses bool // the failures of User
 
 	Breaks      bool
 	Unbreakable Sight // hides the locks that a rule keeps the caller from breaking
@@ -29,9 +28,9 @@ type Rights struct {
 // Rights returns what the caller may change. It logs no refusal.
 func (a *Control) Rights(c Caller) Rights {
 	c.onlyAsks = true
-	_, user, err := a.MayDismiss(c, "", "")
+	_, _, err := a.MayDismiss(c, "", schema.Selection{})
 	r := Rights{
-		Operates: c.IsAdmin(), Thaws: c.IsAdmin(), Dismisses: err == nil, DismissesAll: err == nil && user == "",
+		Operates: a.Has(c, ToDrain()), Thaws: c.IsAdmin(), Dismisses: err == nil,
 		Breaks: a.mayBreakAny(c, "") == nil, User: c.User, Proven: c.IsProven(),
 	}
 	if a.limitsBreaks(c) {
@@ -49,8 +48,19 @@ func (r Rights) MayBreak(h *schema.Hold) bool {
 	return r.Breaks && r.Unbreakable.Sees(h.Locks) && (isOwn || !r.OnlyOwn)
 }
 
-// MayDismiss reports whether the caller may dismiss the failures of a user.
-func (r Rights) MayDismiss(user string) bool { return r.DismissesAll || r.Dismisses && r.isUser(user) }
+// MayOperate predicts [Control.Has] for a right that names these locks.
+func (r Rights) MayOperate(locks ...string) bool { return r.Operates && r.Unbreakable.Sees(locks) }
+
+// MayOperateBelow is like MayOperate, for all locks that begin with a prefix.
+func (r Rights) MayOperateBelow(prefix string) bool {
+	excludes := func(rule SightRule) bool { return rule.Hides && strings.HasPrefix(rule.Prefix, prefix) }
+	return r.MayOperate(prefix) && !slices.ContainsFunc(r.Unbreakable, excludes)
+}
+
+// MayDismiss reports whether the caller may dismiss the failures of a user under a lock.
+func (r Rights) MayDismiss(lock, user string) bool {
+	return r.MayOperate(lock) || r.Dismisses && r.isUser(user)
+}
 
 func (r Rights) isUser(user string) bool { return Caller{User: r.User}.is(user) }
 

@@ -55,9 +55,25 @@ func (p *page) breakButton(h *schema.Hold) *action {
 	return offer(p.Rights.MayBreak(h), a, api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
 }
 
-func (p *page) forgetButton(h api.Host) *action {
+// locksAt returns the locks of all holds and waiters of a host, hidden ones too.
+func (p *page) locksAt(origins []schema.Origin) (locks []string) {
+	for _, h := range p.state.table.Holds {
+		if slices.Contains(origins, h.Process.Origin()) {
+			locks = append(locks, h.Locks...)
+		}
+	}
+	for _, w := range p.state.table.Waits {
+		if slices.Contains(origins, w.Request.Process.Origin()) {
+			locks = append(locks, w.Request.Locks...)
+		}
+	}
+	return locks
+}
+
+func (p *page) forgetButton(h api.Host, origins []schema.Origin) *action {
 	name := transport.FromUTF8(h.Name)
-	return offer(p.Rights.Operates, action{
+	allowed := p.Rights.Operates && (p.Rights.Unbreakable == nil || p.Rights.MayOperate(p.locksAt(origins)...))
+	return offer(allowed, action{
 		Label: "Forget", Path: "/v1/forget", Subject: "host " + hostURL(name) + " " + h.Boot, Title: "Forget " + shortName(name),
 		Question: fmt.Sprintf("Is %s really down? Its holds (%d) end, and other jobs get the locks. A hold with --failover lasts until its job must have paused.", shortName(name), h.Holds),
 		Outcome:  outcomeURL(url.Values{"of": {"forget"}, "name": {name}, "boot": {h.Boot}}),
@@ -75,7 +91,7 @@ func (p *page) thawButton(o api.OrderInfo) *action {
 
 // resumeButton ends a grant stop or a drain. what names its object for people.
 func (p *page) resumeButton(v api.PauseRequest, what string) *action {
-	return offer(p.Rights.Operates, action{
+	return offer(p.mayStop(v), action{
 		Label: "Resume", Path: "/v1/resume", Subject: stopSubject(v), Title: "Resume " + what,
 		Question: "Resume grants for " + what + "?", Done: "This stop has ended.",
 	}, v)
@@ -96,11 +112,22 @@ func (p *page) stopButton(label string, scope schema.Scope, scopeName, name stri
 	if slices.ContainsFunc(p.table.Pauses, func(s schema.Paused) bool { return s.Scope == scope && s.Name == name }) {
 		return p.resumeButton(v, what)
 	}
-	return offer(p.Rights.Operates && p.HasTable, action{
+	return offer(p.mayStop(v) && p.HasTable, action{
 		Label: label, Path: "/v1/pause", Subject: stopSubject(v), Title: label + " " + what, AsksReason: true,
 		Question: "Stop new grants for " + what + "? Running jobs go on. Give a reason:",
 		Done:     "There are no new grants for " + what + " until you press Resume. Running jobs go on.",
 	}, v)
+}
+
+func (p *page) mayStop(v api.PauseRequest) bool {
+	switch name := transport.FromUTF8(v.Name); v.Scope {
+	case api.ScopeHost:
+		return p.Rights.MayOperate()
+	case api.ScopePrefix:
+		return p.Rights.MayOperateBelow(name)
+	default:
+		return p.Rights.MayOperate(name)
+	}
 }
 
 func stopSubject(v api.PauseRequest) string {
@@ -111,10 +138,10 @@ func stopSubject(v api.PauseRequest) string {
 func (p *page) dismissButton(j api.Job) *action {
 	name := transport.FromUTF8(j.Lock)
 	what := "failures of " + shortName(name)
-	if !p.Rights.DismissesAll {
+	if !p.Rights.MayOperate(name) {
 		what += " that belong to " + shortName(p.Rights.User)
 	}
-	allowed := slices.ContainsFunc(j.Open, func(f api.OpenFailure) bool { return p.Rights.MayDismiss(transport.FromUTF8(f.Last.User)) })
+	allowed := slices.ContainsFunc(j.Open, func(f api.OpenFailure) bool { return p.Rights.MayDismiss(name, transport.FromUTF8(f.Last.User)) })
 	return offer(allowed, action{
 		Label: "Dismiss", Path: "/v1/dismiss", Subject: "failures " + lockURL(name), Title: "Dismiss " + shortName(name),
 		Question: "Dismiss all open " + what + "? They stay in the history.", Done: "The " + what + " are dismissed.",

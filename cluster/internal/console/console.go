@@ -34,6 +34,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -59,6 +60,7 @@ type Node interface {
 	Members(ctx context.Context) ([]api.Member, error)
 	Table(ctx context.Context, stale bool) (schema.Table, error)
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
+	Inquire(ctx context.Context, q question.Question) (question.Answer, error)
 	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
 	History(ctx context.Context, q history.Query) (history.Page, error)
 	Jobs(ctx context.Context, q history.JobQuery) (api.Jobs, error)

@@ -37,7 +37,7 @@ func (p *page) host(g *hosts.Group, left hosts.Left) hostRow {
 		r.Contact = span(time.Now().UnixMilli()-r.Heard).String() + " ago"
 	}
 	if r.Bad = g.Record.State >= schema.HostUnwatched && r.Holds > 0; r.Bad {
-		r.Forget = p.forgetButton(r.Host)
+		r.Forget = p.forgetButton(r.Host, g.Origins())
 		if r.SelfFreeing < r.Holds {
 			r.Command = explain.ForgetCommand(r.Name)
 		} else {

@@ -135,7 +135,7 @@ func (c *Console) forgetOutcome(ctx context.Context, sight access.Sight, host, b
 		return outcome{}, err
 	}
 	name := shortName(host)
-	if !slices.ContainsFunc(a.Hosts.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.Boot == boot && h.Holds > 0 }) {
+	if !slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.Boot == boot && h.Holds > 0 }) {
 		return outcomeOf(done, "The holds of %s have ended.", name), nil
 	}
 	a, err = c.node.Inquire(ctx, question.Question{Topic: question.Locks, Sight: sight, Host: host})
@@ -162,10 +162,13 @@ func (c *Console) thawOutcome(ctx context.Context, id uint64) (outcome, error) {
 	case list[i].State != api.OrderClosed:
 		return outcomeOf(untouched, "Order %d is still open: press Thaw again.", id), err
 	}
+	if slices.ContainsFunc(list[i].Nodes, func(n api.OrderNode) bool { return n.State == "unknown" }) {
+		return outcomeOf(stuck, "Order %d has ended, but a disconnected node has not reported its thaw, so check its host: %s.", id, nodeStates(list[i])), err
+	}
 	return outcomeOf(done, "Order %d has ended: %s.", id, nodeStates(list[i])), err
 }
 
-// nodeStates says what each node has reported. An order can close without the report of a disconnected node.
+// nodeStates says what each node has reported.
 func nodeStates(o api.OrderInfo) string {
 	parts := describe(o.Nodes, topParts, func(n api.OrderNode) string { return shortName(n.Node) + " is " + shortName(n.State) })
 	if parts.More > 0 {

@@ -209,7 +209,7 @@ func TestPageIsUsefulWithoutLeader(t *testing.T) {
 		f.Status.Ready, f.Status.Reason, f.Status.LeaderID, f.Orders = false, "no leader", "", []api.OrderInfo{{ID: 1}}
 	})
 	s.check("/", "", "Not ready: no leader", "own copy", "Open orders: 1", "alice")
-	s.check("/", s.Token(keys.Admin), "Your token counts again", "alice", "!/v1/break")
+	s.check("/", s.Token(keys.Admin), "Your token counts again", "alice", "!(admin)")
 }
 
 func TestAgentShowsLocksWithoutCharts(t *testing.T) {

@@ -42,6 +42,8 @@ func TestConsoleInChromium(t *testing.T) {
 		{"LostNodeTurnsRed", lostNodeTurnsRed},
 		{"WorksWithoutScript", worksWithoutScript},
 		{"FitsAPhone", fitsAPhone},
+		{"BannersLeaveAPhoneToThePage", bannersLeaveAPhoneToThePage},
+		{"EachActionKeepsItsResultInView", eachActionKeepsItsResultInView},
 		{"FullPoolAgreesWithLockctl", fullPoolAgreesWithLockctl},
 		{"LoneWaiterHearsOfNoRoom", loneWaiterHearsOfNoRoom},
 		{"SearchAndFilterFindJobNames", searchAndFilterFindJobNames},
@@ -54,6 +56,7 @@ func TestConsoleInChromium(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := newTab(t, browser)
 			defer b.do(chromedp.Navigate("about:blank"))
+			defer eval[bool](b, `location.protocol === "http:" && localStorage.clear(), true`) // a later node may get the same port
 			c.run(b)
 		})
 	}
@@ -330,7 +333,7 @@ func visitorOfAPrivatePortSignsIn(b *tab) {
 	b.visitor.Store(true)
 	b.Take("alice", "farm1", 1, "a")
 	b.open("/")
-	b.await("You are not signed in")
+	b.await("Sign in with a token")
 	b.signIn(b.Token(keys.Reader))
 	b.await("alice")
 	b.bestOf("a grant appears", time.Second, b.timeGrant)
@@ -342,6 +345,7 @@ func administratorActs(b *tab) {
 	b.Take("alice", "farm1", 1, "caf\xe9")
 	b.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "farm9", By: "ops"})
 	b.With(func(f *consoletest.Facts) { f.Orders = []api.OrderInfo{{ID: 7, Action: "fsfreeze"}} })
+	b.visitor.Store(true)
 	b.open("/")
 	b.signIn("wrong")
 	b.await("You are not signed in")

@@ -79,7 +79,7 @@ func TestUserAtADeskOpensPoolsAndJobs(t *testing.T) {
 	b.do(chromedp.Navigate(eval[string](b, `document.querySelector("nav a[href$=pools]").href`)))
 	b.await("4 of 4 free")
 	shell(deskUser, "lockctl reserve gpu --take 1 --for 7h30m --reason flashing")
-	for _, text := range []string{"3 of 4 free", "flashing", "in 7 h ", "of the time in use", "Read-only"} {
+	for _, text := range []string{"3 of 4 free", "flashing", "in 7 h ", "of the time in use", "Break"} {
 		b.await(text)
 	}
 	if b.shows("Sign in") {

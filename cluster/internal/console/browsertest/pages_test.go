@@ -97,7 +97,7 @@ func focusStaysWithItsHold(b *tab) {
 	b.Take("dan", "farm1", 4, "d")
 	b.open("/console/search")
 	b.signIn(b.Token(keys.Admin))
-	b.await("Break")
+	b.await("(admin)")
 	eval[bool](b, `document.querySelector(".action").focus(), true`)
 	check := func(when, want string) {
 		b.t.Helper()

@@ -1,0 +1,107 @@
+package console_test
+
+import (
+	"fmt"
+	"html"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
+	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/conn/keys"
+)
+
+func TestButtonsFollowTheRulesOfAccess(t *testing.T) {
+	rule := access.Rule{Prefix: "prod/", Break: []string{}}
+	s := serve(t, rule)
+	s.Take("bob", "w1", 1, "open")
+	s.Take("bob", "w2", 2, "prod/db")
+	s.Apply(schema.NoteHosts{Set: []schema.Host{{Origin: schema.Origin{Host: "w1"}, State: schema.HostSilent}, {Origin: schema.Origin{Host: "w2"}, State: schema.HostSilent}}})
+	s.Apply(schema.Pause{Scope: schema.ScopePrefix, Name: "pro", By: "root"})
+	_, agent := serveAgent(t, s.Node, rule)
+	button := regexp.MustCompile(`data-title="([^"]*)"`)
+	for path, want := range map[string][3]string{ // for a reader, an operator and an administrator
+		"/console/lock?name=open":    {"", "Pause lock open;Break now open;", "Pause lock open;Break now open;"},
+		"/console/lock?name=prod/db": {"", "", "Pause lock prod/db;Break now prod/db;"},
+		"/console/host?name=w2":      {"", "Drain host w2;", "Drain host w2;Forget w2;Break now prod/db;"},
+		"/console/hosts?sort=name":   {"", "Forget w1;", "Forget w1;Forget w2;"},
+		"/":                          {"", "Break now open;", "Resume locks that begin with pro;Break now prod/db;Break now open;"},
+	} {
+		for i, role := range []string{keys.Reader, keys.Operator, keys.Admin} {
+			for _, node := range []site{s, agent} {
+				_, page := node.get(path, node.Token(role))
+				var got strings.Builder
+				for _, m := range button.FindAllStringSubmatch(page, -1) {
+					got.WriteString(html.UnescapeString(m[1]) + ";")
+				}
+				if got.String() != want[i] || strings.Contains(page, "Read-only") != (role == keys.Reader) {
+					t.Errorf("%s offers the role %s %q, want %q, and only a reader is read-only", path, role, got.String(), want[i])
+				}
+			}
+		}
+	}
+	if n := s.Access.Refusals(access.Permission); n != 0 {
+		t.Errorf("the pages have counted %d refusals", n)
+	}
+}
+
+func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
+	s := serve(t)
+	job := jobWithNotice("a")
+	fence := s.Apply(job).Fence
+	outcome, operator := fmt.Sprint("/console/outcome?of=break&name=a&id=", fence), s.Token(keys.Operator)
+	s.check(outcome, operator, "untouched", "is not broken")
+	s.Apply(schema.Break{Locks: job.Locks, By: "ann", Wary: true})
+	s.Advance(4 * time.Second)
+	s.check(outcome, operator, "pending", "a is still held: its job has at most 16 s")
+	s.check("/console/lock?name=a", operator, "at most 16s left")
+	s.Advance(17 * time.Second)
+	s.check(outcome, operator, "stuck", "a is still held: end pid 7 on w1, or press Break now")
+	s.check("/console/lock?name=a", operator, "press Break now, and", "!--now")
+	s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(137)})
+	s.check(outcome, operator, "done", "a is free; its job has ended")
+
+	fence = s.Apply(job).Fence
+	s.Apply(schema.Break{Locks: job.Locks, By: "ann", Now: true})
+	s.Take("bob", "w2", 1, "a")
+	s.check(fmt.Sprint("/console/outcome?of=break&name=a&id=", fence), operator, "done", "may still run", "Another job holds a")
+}
+
+func jobWithNotice(lock string) schema.Acquire {
+	return schema.Acquire{
+		Owner: "w1_7_bob", Locks: []string{lock}, Process: schema.Process{Host: "w1", PID: 7},
+		Extras: schema.Extras{Record: true, Command: "work", Notice: 20_000, Failover: 300_000},
+	}
+}
+
+func TestOutcomesRevealNoHiddenLock(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "secret", List: []string{}})
+	fence := s.Apply(jobWithNotice("secret")).Fence
+	s.Apply(schema.Break{Locks: []string{"secret"}, By: "root", Wary: true})
+	s.check(fmt.Sprint("/console/outcome?of=break&name=secret&id=", fence), s.Token(keys.Operator), "hides", "!held", "!free")
+	s.check("/console/outcome?of=forget&name=w1", s.Token(keys.Operator), "!secret")
+}
+
+func TestOnlyNavigationsStayOutOfTheAuditLog(t *testing.T) {
+	n := consoletest.NewWith(t, access.Config{HTTPPrivate: true})
+	web := n.Server()
+	port := web.Config.Handler
+	web.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Set("Via", "1.1 proxy")
+		port.ServeHTTP(w, r)
+	})
+	web.Start()
+	s := site{n, t, web}
+	for path, want := range map[string]uint64{"/": 0, "/console/search?q=a": 0, "/v1/locks": 1, "/console/changes": 1, "/console/outcome?of=thaw": 1} {
+		before := n.Access.Refusals(access.Plaintext)
+		code, page := s.get(path, "")
+		got := n.Access.Refusals(access.Plaintext) - before
+		if code != http.StatusForbidden || got != want || strings.Contains(page, "lock1") {
+			t.Errorf("%s: got %d and %d refusals, want 403 and %d, without the node's name:\n%s", path, code, got, want, page)
+		}
+	}
+}
