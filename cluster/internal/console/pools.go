@@ -46,7 +46,7 @@ type poolCard struct {
 // A tile shows one slot, or several slots in the same state.
 type tile struct {
 	Label  string
-	State  string // free, held, reserved, hidden, stopped, or closed after the count was lowered
+	State  string // free, held, reserved, hidden, stopped, or closed by a lowered count or by use elsewhere
 	Holder *party
 	Stop   *pauseRow
 	Usage  api.SlotUsage
@@ -72,7 +72,7 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	whys := c.whyOfPools(ctx, p, shown)
 	for i, name := range shown {
 		pool := pools[name]
-		unusable := pool.Used + view.IdleStopped(p.table.Pauses, name, pool.Count, p.state.table.Holds)
+		unusable := pool.Used + pool.Elsewhere + view.IdleStopped(p.table.Pauses, name, pool.Count, p.state.table.Holds)
 		card := &poolCard{Pool: pool, Name: name, Blocked: p.blocked(name), Free: pool.Count - min(unusable, pool.Count), Usage: usage[name]}
 		card.stops = p.table.Pauses.OfSlots(name)
 		card.Tiles = describe(card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
@@ -179,7 +179,7 @@ func (card *poolCard) divide(holds []*schema.Hold, most int) (runs []slotRun) {
 	}
 	next, free := uint32(0), card.Free
 	for _, s := range append(held, slotRun{from: card.Count}) {
-		// Holders above a lowered count use up room, so some empty slots below it are not free.
+		// Holders above a lowered count use up room, and so does use elsewhere, so some empty slots below it are not free.
 		empty := max(min(s.from, card.Count), next) - next
 		open := min(empty, free)
 		add(slotRun{from: next, size: open})

@@ -62,6 +62,16 @@ func TestPageOfALockNamesTheCapAndTheStoppedSlots(t *testing.T) {
 	s.check(page, "", "slots 0,2-3 stopped", "ann2", ">at the cap<", "bob", "passed over: it needs 2 slots, which is more than are left")
 }
 
+func TestPagesAndMetricsShowTheUseElsewhere(t *testing.T) {
+	s := serve(t)
+	s.Apply(schema.SetSlots{Lock: "lic", Count: 4})
+	s.Apply(schema.NoteElsewhere{Lock: "lic", Slots: 3, For: 3_600_000})
+	s.Apply(take("bob", 2, "lic"))
+	s.check(pools, "", "1 of 4 free", "3 in use elsewhere", "no room", "!overdue")
+	s.check("/console/lock?name=lic", "", "3 in use elsewhere", "passed over: it needs 2 slots", "!stopped")
+	s.check("/metrics", "", `pool_slots_elsewhere{lock="lic"} 3`, `pool_slots_used{lock="lic"} 0`)
+}
+
 func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
 	s := serve(t)
 	s.Apply(schema.SetSlots{Lock: "gpu", Count: 2, Fair: true})

@@ -136,6 +136,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"wait", api.Warning, "waited for 1h0m0s / see lockctl locks; give the replicas of a service --standby", func(f *Facts) { f.Table.Waited++ }},
 		{"wait", api.Warning, "without moving up in its pool / see lockctl slots", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Mode = 4_000_000, schema.Slots }},
 		{"wait", api.Warning, "no holder of the same job", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Standby = 4_000_000, true }},
+		{"elsewhere", api.Warning, "the last number still applies (pools: 2) / lockctl slots marks them", func(f *Facts) { f.Table.OverdueReports = 2 }},
 		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
 		{"drain", api.Warning, "gets no locks: w1 / to let it work, run lockctl resume --node w1;", func(f *Facts) { f.Table.InheritedDrains = []string{"w1"} }},
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(schema.Pauses, 1) }},

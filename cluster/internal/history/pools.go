@@ -9,8 +9,9 @@ import (
 
 // Pool is the state of a lock that has a stored count.
 type Pool struct {
-	Lock string
-	Used uint32
+	Lock      string
+	Used      uint32
+	Elsewhere uint32
 	Present
 }
 
@@ -21,7 +22,7 @@ func StoredPools(view func(func(*fsm.View))) (pools []Pool) {
 	view(func(m *fsm.View) {
 		for _, stored := range m.Pools() {
 			used, count := m.Slots(stored.Lock)
-			pools = append(pools, Pool{stored.Lock, used, Present{Slots: count}})
+			pools = append(pools, Pool{stored.Lock, used, stored.Elsewhere().Slots, Present{Slots: count}})
 		}
 		if len(pools) > 0 {
 			table = m.Snapshot()

@@ -114,6 +114,9 @@ func Obstacle(why api.Why) (text string) {
 			text += fmt.Sprintf(", and each user may have %d", why.PerUser)
 		}
 	}
+	if why.Elsewhere > 0 {
+		text += "; " + Elsewhere(why.Elsewhere, why.ElsewhereOverdue)
+	}
 	if why.Stopped == 1 {
 		text += "; 1 slot is stopped (see lockctl pauses)"
 	} else if why.Stopped > 1 {
