@@ -109,7 +109,7 @@ func causeOfEnding(refusal string) string {
 func fromFault(f *transport.Fault) error {
 	shown := transport.Printable(f.Text) // the text may quote names that other users chose
 	switch f.Word {
-	case transport.WordNoLeader, transport.WordStopping, transport.WordTooMany:
+	case transport.WordNoLeader, transport.WordStopping, transport.WordTooMany, transport.WordOutOfOrder:
 		return again("the server answered %w", f)
 	case transport.WordTimeout:
 		return ErrTimeout

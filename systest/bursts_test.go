@@ -12,7 +12,7 @@ func TestBusyServiceInNode(t *testing.T) {
 	t.Parallel()
 	needInterpreters(t, "node")
 	node := start(t, farm.Options{}).Nodes[0]
-	for _, check := range []string{"order", "orderOfOtherCalls", "readers", "newest", "silentServer", "term", "helpersDie", "slowExit", "workers", "causes"} {
+	for _, check := range []string{"order", "orderOfOtherCalls", "pipeline", "reentrantInBurst", "readers", "newest", "silentServer", "term", "helpersDie", "slowExit", "workers", "causes"} {
 		t.Run(check, func(t *testing.T) {
 			t.Parallel()
 			d := newDesk(t)

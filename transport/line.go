@@ -38,6 +38,7 @@ const (
 	WordUnsupported = "unsupported"
 	WordReplaced    = "replaced"
 	WordStale       = "stale"
+	WordOutOfOrder  = "out_of_order"
 )
 
 // SuspendedText is the start of the text after WordLost if the hold is suspended: its job was saved

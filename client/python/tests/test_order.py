@@ -3,12 +3,15 @@
 import asyncio
 import contextlib
 import gc
+import os
 import socket
+import subprocess
+import sys
 import threading
-from typing import Any, List
+from typing import Any, Callable, List
 from unittest import mock
 
-from support import PATIENCE, Case, in_thread, private, tuned
+from support import PATIENCE, Case, Proxy, in_thread, private, tuned, wait_for
 
 import lockerd
 from lockerd import Lock
@@ -116,6 +119,83 @@ class Order(Case):
 
         with mock.patch.object(request, "_take", late_take):
             self.assertEqual(asyncio.run(calls()), [0, 1, 2, 3, 3])
+
+    def through_proxy(self) -> Proxy:
+        proxy = Proxy()
+        self.addCleanup(proxy.close)
+        return proxy
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        await asyncio.get_running_loop().run_in_executor(None, wait_for, condition)
+
+    def test_burst_has_few_requests_and_keeps_its_order_across_a_reconnect(self) -> None:
+        async def burst(proxy: Proxy) -> List[int]:
+            notes: List[int] = []
+            with Lock(self.name):
+                tasks = [asyncio.ensure_future(self.note(notes, number, servers=proxy.address)) for number in range(60)]
+                await asyncio.sleep(0)
+                (line,) = [line for key, line in private("_lines").items() if key[0] == self.name]
+                await self.until(lambda: not line.unplaced)
+                self.assertEqual(proxy.locks, 20)
+                for client in proxy._clients.copy():
+                    client.shutdown(socket.SHUT_RDWR)
+                await self.until(lambda: proxy.locks >= 40 and not line.unplaced)
+            await asyncio.gather(*tasks)
+            return notes
+
+        with tuned(_WINDOW=20, _QUIET_TIME=1):
+            self.assertEqual(asyncio.run(burst(self.through_proxy())), list(range(60)))
+
+    def test_calls_do_not_wait_for_each_others_answers(self) -> None:
+        place = private("_Place")
+        note_answer, sent = place.note_answer, threading.Barrier(5)
+
+        def late_answer(self: Any, is_queued: bool) -> None:
+            if self.number:  # the first call may be gone before it has a follower
+                sent.wait(PATIENCE)
+            note_answer(self, is_queued)
+
+        async def burst() -> List[int]:
+            notes: List[int] = []
+            await asyncio.gather(*[self.note(notes, number) for number in range(6)])
+            return notes
+
+        with mock.patch.object(place, "note_answer", late_answer):
+            self.assertEqual(asyncio.run(burst()), list(range(6)))
+
+    def test_parked_call_times_out_and_keeps_no_priority_back(self) -> None:
+        async def calls() -> List[int]:
+            notes: List[int] = []
+            with Lock(self.name):
+                tasks = [asyncio.ensure_future(self.note(notes, number)) for number in range(3)]
+                await asyncio.sleep(0)
+                with self.assertRaises(lockerd.Busy):
+                    await self.note(notes, -1, timeout=0.1)
+                tasks.append(asyncio.ensure_future(self.note(notes, 3, priority=10)))
+                await asyncio.sleep(0)
+                await self.until(lambda: not any(line.unplaced for line in private("_lines").values()))
+            await asyncio.gather(*tasks)
+            return notes
+
+        with tuned(_WINDOW=2):
+            self.assertEqual(asyncio.run(calls()), [3, 0, 1, 2])
+
+    def test_timeouts_pass_under_a_frozen_clock(self) -> None:
+        async def calls() -> None:
+            async with Lock(self.name) as lock:
+                for waiter in (Lock(self.name), lock):  # one waits in the cluster, and one in the program
+                    with self.assertRaises(lockerd.Busy):
+                        await asyncio.ensure_future(waiter.acquire_async(timeout=0.05))
+
+        with mock.patch("time.monotonic", lambda: 1.0), mock.patch("time.time", lambda: 1.0):
+            asyncio.run(calls())
+
+    def test_program_does_not_wait_for_its_hold_from_before_an_exec(self) -> None:
+        take = f"import lockerd, os, sys; lockerd.Lock({self.name!r}).acquire()"
+        restart = f"{take}; os.execv(sys.executable, [sys.executable, '-c', {take!r}])"
+        env = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+        result = subprocess.run([sys.executable, "-c", restart], env=env, capture_output=True, timeout=PATIENCE, check=False)
+        self.assertRegex(result.stderr, b"Deadlock: .* from before its exec")
 
     def test_list_is_no_name(self) -> None:
         with self.assertRaisesRegex(TypeError, "all_of"):

@@ -5,6 +5,12 @@
 // client.Options, and each locker is a *client.Locker.
 package lockers
 
+import "github.com/lockerd/lockerd/internal/conn/lineup"
+
+// SetPlace is set by package client. A Locker with these options, a *client.Options, keeps the order of a line.
+// It may call Lock only once.
+var SetPlace func(options any, place *lineup.Call)
+
 // NewGroup is set by package client. The options name the servers and the process of all Lockers of the group.
 var NewGroup func(options any) (Group, error)
 

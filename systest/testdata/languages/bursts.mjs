@@ -1,11 +1,11 @@
 // Checks the client in a busy service. The argument names the check. Any warning is a failure.
 
 import assert from "node:assert/strict";
-import { AsyncLocalStorage } from "node:async_hooks";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
+import { connect, createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isMainThread, Worker } from "node:worker_threads";
 import { acquire, LockError, withLock } from "./lockerd.mjs";
@@ -49,6 +49,52 @@ const checks = {
       abort.abort();
       assert.equal(await order, "02");
     }
+  },
+
+  // The proxy keeps all answers to LOCKs back until ten are under way, and later ends all connections.
+  async pipeline() {
+    const holder = await acquire("pipeline");
+    const [host, port] = process.env.IPCLOCKER_HOST.split(":");
+    const sockets = new Set();
+    let [locks, queued, held] = [0, 0, []];
+    const proxy = createServer((near) => {
+      const far = connect(Number(port ?? process.env.IPCLOCKER_PORT), host);
+      for (const socket of [near, far]) sockets.add(socket.on("error", () => {}).unref());
+      const count = (data, word) => String(data).split(word).length - 1;
+      near.on("close", () => far.destroy());
+      near.on("data", (data) => {
+        far.write(data);
+        locks += count(data, "\nLOCK\n");
+        if (locks >= 10) for (const pass of held.splice(0)) pass();
+      });
+      far.on("data", (data) => {
+        queued += count(data, "print_waiting");
+        if (locks < 10 && queued > 2 && count(data, "print_waiting")) held.push(() => near.write(data));
+        else near.write(data);
+      });
+    });
+    await once(proxy.listen(0, "127.0.0.1").unref(), "listening");
+    process.env.IPCLOCKER_HOST = `127.0.0.1:${proxy.address().port}`;
+    const lists = Array(300).fill(["--quiet"]);
+    const order = burst("pipeline", lists);
+    await until(() => queued >= 300);
+    for (const socket of sockets) socket.destroy();
+    await until(() => queued >= 600);
+    await holder.release();
+    assert.equal(await order, lists.map((_, i) => i).join(""));
+  },
+
+  // An earlier call for the same lock never gets to its queue.
+  async reentrantInBurst() {
+    wrapLockersh(`case $* in *late*) cat >/dev/null; exit; esac; PATH=\${PATH#*:} exec lockersh "$@"`);
+    const abort = new AbortController();
+    const outside = AsyncResource.bind(() => withLock("nested", assert.fail, { options: ["--reason", "late", ...ALONE], signal: abort.signal }));
+    await withLock("nested", async () => {
+      const late = assert.rejects(outside());
+      await withLock("nested", () => {}, { options: ["--reentrant", "--timeout", "10"] });
+      abort.abort();
+      await late;
+    });
   },
 
   // The first reader's lockersh is late. The second reader need not wait for it, but all other calls must.

@@ -12,7 +12,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 #   _lock, _uses, _blocks, _barrier,            what the program wants; runs in the program's threads
 #   _decorator, _holders
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
-#   _search, _idle, _connection                 finding a server, and the wire protocol
+#   _search, _line, _idle, _connection          finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
 #   _signals, _descriptors, _errors
 #

@@ -11,7 +11,7 @@ import time
 from ._config import _Address, _Cluster
 from ._connection import _Connection, _identity
 from ._threads import _is_green, _may_leave_threads, _rest, _start_thread
-from ._times import _IDLE_TIME, _REUSE_TIME, _TICK
+from ._times import _IDLE_TIME, _REUSE_TIME, _TICK, _now
 
 _MAX_IDLE = 16
 
@@ -27,7 +27,7 @@ class _Idle:
     def keep(self, conn: _Connection) -> None:
         """Takes over a connection whose request is over, and closes it unless it can serve another."""
         with self._mutex:
-            now = time.monotonic()
+            now = _now()
             end = min(now + _IDLE_TIME, conn.opened + _REUSE_TIME)
             has_room = len(self._conns) < _MAX_IDLE and not self._ended and _may_leave_threads()
             if has_room and conn.is_sound() and now < end and self._start_sweeper():
@@ -45,7 +45,7 @@ class _Idle:
                 conn = next((conn for conn in reversed(self._conns) if conn.identity == identity), None)
                 if not conn:
                     return None
-                is_fresh = time.monotonic() < self._conns.pop(conn)  # the sweeper may have been unable to run
+                is_fresh = _now() < self._conns.pop(conn)  # the sweeper may have been unable to run
             if is_fresh and conn.adopt(cluster):
                 return conn
             conn.abandon()
@@ -84,12 +84,12 @@ class _Idle:
         bell.acquire()
         try:
             while pid == os.getpid():  # a greenlet survives a fork
-                self.close(time.monotonic())
+                self.close(_now())
                 with self._mutex:
                     self._swept = bool(self._conns)
                     if not self._swept:
                         return
-                    seconds = min(max(min(self._conns.values()) - time.monotonic(), 0), _TICK)
+                    seconds = min(max(min(self._conns.values()) - _now(), 0), _TICK)
                 if _is_green():
                     time.sleep(seconds)
                 else:

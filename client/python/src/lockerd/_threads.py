@@ -17,7 +17,7 @@ import time
 from typing import Callable, Iterator
 
 from ._signals import _block_signals
-from ._times import _IDLE_TIME, _PATIENCE, _TICK, _until
+from ._times import _IDLE_TIME, _PATIENCE, _TICK, _now, _until
 
 _END_TIME = 2 if sys.platform == "linux" else 0.02  # how long a thread may take to end; Linux shows when it has ended
 _NAME_TIME = 0.1  # a lookup that takes longer has read its files, and waits for the network without a lock
@@ -157,7 +157,7 @@ def _run_thread(token: object, function: Callable[..., object], *args: object) -
     finally:
         if not _is_green() and hasattr(threading, "get_native_id"):
             with _delaying_forks():
-                _ending[threading.get_native_id()] = time.monotonic()
+                _ending[threading.get_native_id()] = _now()
             if len(_ending) > _MAX_ENDING:
                 _drop_ended()
         _started.discard(token)
@@ -191,17 +191,17 @@ def _without_forks(function: Callable[[bytes], None], data: bytes) -> None:
 
 
 def _delay_forks(me: int, seconds: float) -> None:
-    _delaying[me] = time.monotonic() + seconds
-    for _ in _until(lambda: not _forking - {me}, time.monotonic() + _END_TIME + _TICK) if _forking else ():
+    _delaying[me] = _now() + seconds
+    for _ in _until(lambda: not _forking - {me}, _now() + _END_TIME + _TICK) if _forking else ():
         _delaying.pop(me, None)
         time.sleep(_FORK_POLL)
-        _delaying[me] = time.monotonic() + seconds
+        _delaying[me] = _now() + seconds
 
 
 def _drop_ended() -> None:
     for thread, since in _ending.copy().items():
         is_gone = sys.platform == "linux" and not os.path.exists(f"/proc/self/task/{thread}")
-        if is_gone or time.monotonic() > since + _END_TIME:
+        if is_gone or _now() > since + _END_TIME:
             _ending.pop(thread, None)
 
 
@@ -210,10 +210,10 @@ def _await_quiet_threads() -> None:
 
     def are_quiet() -> bool:
         _drop_ended()
-        me, now = _thread.get_ident(), time.monotonic()
+        me, now = _thread.get_ident(), _now()
         return all(thread == me or end < now for thread, end in _delaying.copy().items()) and not _ending
 
-    for _ in _until(are_quiet, time.monotonic() + _END_TIME + _TICK):
+    for _ in _until(are_quiet, _now() + _END_TIME + _TICK):
         time.sleep(_FORK_POLL)
 
 
@@ -223,10 +223,10 @@ def _await_last_thread(is_needed: Callable[[], object]) -> None:
 
     def have_ended() -> bool:
         # An exit does not wait for a lookup that hangs. Its thread has not used OpenSSL.
-        hanging = sum(end < time.monotonic() for end in _delaying.copy().values()) if exiting else 0
+        hanging = sum(end < _now() for end in _delaying.copy().values()) if exiting else 0
         return not _resting and (len(_started) <= hanging or bool(is_needed()))
 
-    for _ in _until(have_ended, time.monotonic() + (_TICK if exiting else _PATIENCE)):
+    for _ in _until(have_ended, _now() + (_TICK if exiting else _PATIENCE)):
         time.sleep(_FORK_POLL)
     _await_quiet_threads()
 

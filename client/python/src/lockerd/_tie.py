@@ -14,7 +14,6 @@ import socket
 import struct
 import sys
 import threading
-import time
 import weakref
 from typing import Any, Callable, NamedTuple
 
@@ -25,7 +24,7 @@ from ._errors import Error, _log
 from ._host import _current_user
 from ._search import _Name, _Names
 from ._threads import _delaying_forks, _must_end_threads, _ring, _start_thread
-from ._times import _CONNECT_TIME, _STAGGER, _TICK
+from ._times import _CONNECT_TIME, _STAGGER, _TICK, _now
 
 _MAX_TIES = 8  # for one family
 _MAX_OLD_TIES = 16  # from before a renewal, which children still have
@@ -56,7 +55,7 @@ class _Link(_Connection):
     def __init__(self, address: _Address, cluster: _Cluster, greeting: str, segment: int = _MARK_SEGMENT) -> None:
         self.greeting, self.segment = greeting, segment
         super().__init__(address, cluster)
-        self.deadline = time.monotonic() + _CONNECT_TIME
+        self.deadline = _now() + _CONNECT_TIME
         self.accepted = self.whole = False  # whole is what the server has been told
         if sys.platform != "linux" and not isinstance(address, str):  # there is no mark
             greeting = f"tied {_show(self.socket.getsockname()[:2])} {_show(address)}\n{greeting}"
@@ -141,7 +140,7 @@ class _Family:
         self._bell = threading.Lock()  # wakes the thread if it has no tie to poll
         self._bell.acquire()
         self._key, self._greeting = hashlib.sha256(secret).hexdigest()[:20], f"{process}tie {secret.hex()}"
-        self._pid, self._began = os.getpid(), time.monotonic()
+        self._pid, self._began = os.getpid(), _now()
         self._requests, self._last_use = 0, self._began
         self._uses: set[_Tie] = set()
         self._holds: set[_Tie] = set()
@@ -168,7 +167,7 @@ class _Family:
 
     def spares_ties(self) -> bool:
         """Reports whether a server has said lately that a node watches the program."""
-        return self.watched and time.monotonic() <= self._began + _REFUSED_FOR
+        return self.watched and _now() <= self._began + _REFUSED_FOR
 
     def join(self, use: _Tie) -> str:
         """Returns the id of a new request, or "" if the request needs a new family."""
@@ -217,7 +216,7 @@ class _Family:
             self._uses.discard(use)
             self._holds.discard(use)
             self._lent.pop(use, None)
-            self._last_use = time.monotonic()
+            self._last_use = _now()
             if not self._holds:
                 self._withdraw(len(self._estate))
                 self._former += self._offered
@@ -303,7 +302,7 @@ class _Family:
         try:
             while self._pid == os.getpid():  # a greenlet survives a fork
                 with self.mutex:
-                    outdated = time.monotonic() > self._last_use + _TIE_IDLE or self.cluster.user != _current_user()
+                    outdated = _now() > self._last_use + _TIE_IDLE or self.cluster.user != _current_user()
                     if not self._uses and (self._retired or outdated):
                         self._retired = True
                         break
@@ -340,7 +339,7 @@ class _Family:
         self._drop_replaced()
         if self.watched:
             return _TICK
-        now, links, names = time.monotonic(), self._links.values(), self._names.all()
+        now, links, names = _now(), self._links.values(), self._names.all()
         pause = self._pause if any(link.whole for link in links) else min(self._pause, _TIE_PAUSES[1])
         if now >= self._round + pause:
             self._round, self._pause = now, min(2 * self._pause, _TIE_PAUSES[2])
@@ -358,7 +357,7 @@ class _Family:
 
     def _begin_renewal(self) -> None:
         """The cause of a lost connection may have broken the ties too, and they would not show that for a minute."""
-        self._renewals, self._renewed = self._renewals + 1, time.monotonic()
+        self._renewals, self._renewed = self._renewals + 1, _now()
         self._round, self._pause = -math.inf, _TIE_PAUSES[0]
         self._refused.clear()
         for link in list(self._links.values()):
@@ -387,7 +386,7 @@ class _Family:
         link.close()
 
     def _lacks(self, address: _Address) -> bool:
-        return address not in self._links and time.monotonic() >= self._refused.get(address, 0) and len(self._links) < _MAX_TIES
+        return address not in self._links and _now() >= self._refused.get(address, 0) and len(self._links) < _MAX_TIES
 
     def _dial(self, names: list[_Name]) -> bool:
         """Starts the attempts of this round. Reports whether one is under way."""
@@ -402,7 +401,7 @@ class _Family:
     def _advance(self, link: _Link) -> None:
         with contextlib.suppress(OSError, Error):
             reply = link.read()
-            if not reply and (link.accepted or time.monotonic() < link.deadline):
+            if not reply and (link.accepted or _now() < link.deadline):
                 return
             answer = reply.text if reply and reply.kind == "tied" and not link.accepted else ""
             if answer == "indirect" and link.may_have_lost_mark():
@@ -412,11 +411,11 @@ class _Family:
             if answer:
                 self._cause = _REFUSAL_CAUSES.get(answer, "")
             if answer == "yes":
-                link.accepted, self._ready_at = True, min(self._ready_at, time.monotonic() + _TIE_STAGGER)
+                link.accepted, self._ready_at = True, min(self._ready_at, _now() + _TIE_STAGGER)
                 self._offer()
                 return
             if reply and not link.accepted:
-                self._refused[link.address] = time.monotonic() + _REFUSED_FOR
+                self._refused[link.address] = _now() + _REFUSED_FOR
             if answer == "watched" and not self.ready.is_set():
                 self.watched = True
                 self.ready.set()
@@ -468,7 +467,7 @@ class _Tie:
             self._family.add_hold(self)
 
     def renew(self, lost: float) -> None:
-        """Says that the request has a server again, after it had lost its connection at this time of time.monotonic."""
+        """Says that the request has a server again, after it had lost its connection at this time of _now."""
         if family := self._family:
             family.renew(lost)
 

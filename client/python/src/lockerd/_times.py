@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+import sys
 import time
 from typing import Callable, Iterator
 
@@ -37,16 +38,26 @@ _MIN_LEASE = 2  # leaves time for an election between two renewals
 _RESERVE_LEASE = 30  # ends a reservation whose requester has died before it could pass the ticket on
 
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+_REAL_CLOCKS = (time.monotonic,)  # freezegun replaces the attributes of modules, but does not look into a tuple
+
+
+def _now() -> float:
+    """Replaces time.monotonic, which a test may have frozen, as with freezegun."""
+    return time.clock_gettime(time.CLOCK_MONOTONIC) if sys.platform == "linux" else _REAL_CLOCKS[0]()
+
+
+def _is_clock_replaced() -> bool:
+    return not isinstance(time.monotonic, type(time.get_clock_info))
 
 
 def _lease_clock() -> float:
     """Returns a time that also advances while the host sleeps."""
-    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+    return _now() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 def _lookup_period() -> int:
     """Returns a number that changes after _LOOKUP_TIME. A cache with it in the key expires by itself."""
-    return int(time.time() / _LOOKUP_TIME)
+    return int(_now() / _LOOKUP_TIME)
 
 
 def _time_to_ping(pong: str, asked: float) -> float:
@@ -56,7 +67,7 @@ def _time_to_ping(pong: str, asked: float) -> float:
 
 
 def _until(condition: Callable[[], object], deadline: float) -> Iterator[float]:
-    while not condition() and (left := deadline - time.monotonic()) > 0:
+    while not condition() and (left := deadline - _now()) > 0:
         yield left
 
 

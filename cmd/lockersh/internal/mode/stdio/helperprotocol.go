@@ -23,6 +23,7 @@ import (
 //	7 try ["INSIDE","NAME","OPTION",...]                   does the same with tryVariable
 //	7 adopt ["IDS","NUMBER","HOLD","NAME","OPTION",...]    takes over a call of a killed helper: see orphan
 //	7 behind=N                                             precedes the beginning of a call that waits for turnLine
+//	7 after=6                                              precedes it too if call 6 is the last of the earlier calls
 //	7 close                                                ends the input of a call whose work has not begun
 //	7 LINE                                                 is any other line of that input
 //
@@ -40,6 +41,7 @@ const (
 	verbClose = closeLine
 
 	behindPrefix = "behind="
+	afterPrefix  = "after="
 )
 
 const (

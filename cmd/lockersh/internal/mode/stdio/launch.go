@@ -2,11 +2,13 @@ package stdio
 
 import (
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
@@ -15,16 +17,17 @@ import (
 // mannerVariable is private to the clients for Java and Node. It has these words, and lockersh skips all others:
 //
 //	lasting      no signal ends the wait for the lock, because the caller decides what a signal means
+//	ordered      the calls of a helper keep their order: see callorder.go
 //	behind=N     the call waits for turnLine: see awaitTurn
-//	detach=PID   lockersh must not stay a child of this caller, which would not reap it
+//	detach=PID   lockersh must not stay a child of this caller, which might not reap it
 //	caller=PID   lockersh has been detached from this caller
 const mannerVariable = "LOCKER_MANNER"
 
 // A manner is the value of mannerVariable.
 type manner struct {
-	lasting        bool
-	behind         int
-	detach, caller int
+	lasting, ordered bool
+	behind           int
+	detach, caller   int
 }
 
 var ownManner = sync.OnceValue(func() manner { return parseManner(os.Getenv(mannerVariable)) })
@@ -36,6 +39,8 @@ func parseManner(text string) (m manner) {
 		switch key {
 		case "lasting":
 			m.lasting = true
+		case "ordered":
+			m.ordered = true
 		case "behind":
 			m.behind = int(n)
 		case "detach":
@@ -48,10 +53,10 @@ func parseManner(text string) (m manner) {
 }
 
 // Detach starts a copy of this lockersh that takes its place, if the caller wants that. It reports whether it has.
-// The first process of a container would get the copy back as an orphan.
+// The copy is an orphan, so somebody else must reap it.
 func Detach() bool {
 	parent := os.Getppid()
-	if parent <= 1 || ownManner().detach != parent {
+	if parent <= 1 || ownManner().detach != parent || !orphansAreReaped() {
 		return false
 	}
 	program, err := os.Executable() // with /proc/self/exe, ps would show the name "exe"
@@ -70,6 +75,19 @@ func Detach() bool {
 	}
 	_, err = os.StartProcess(program, os.Args, &os.ProcAttr{Env: env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}})
 	return err == nil // a zombie is better than a failed call
+}
+
+// inits are the usual first processes of containers that reap orphans. Most others do not, such as npm and sleep.
+var inits = []string{"init", "systemd", "docker-init", "podman-init", "tini", "tini-static", "dumb-init", "catatonit", "s6-svscan", "runit", "pause"}
+
+// orphansAreReaped reports whether the first process is known to do so.
+func orphansAreReaped() bool {
+	namespace, err := os.Readlink("/proc/self/ns/pid")
+	if err != nil || namespace == "pid:["+ident.HostNamespace+"]" {
+		return true
+	}
+	name, _ := os.ReadFile("/proc/1/comm") // a hidden process is not known
+	return slices.Contains(inits, strings.TrimSpace(string(name)))
 }
 
 // callerPID returns the caller of --stdio, or 0 if that is in another pid namespace.
