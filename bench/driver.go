@@ -148,6 +148,13 @@ func driveGo(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	defer c.Close()
+	return drive(in, out, func(thread int) error {
+		return c.Do(ctx, fmt.Sprint("go-", thread), func(context.Context, *client.Hold) error { return nil })
+	})
+}
+
+// drive is the main loop of a driver. pair takes and releases one lock.
+func drive(in io.Reader, out io.Writer, pair func(thread int) error) error {
 	for {
 		var threads, milliseconds int
 		_, err := fmt.Fscanln(in, &threads, &milliseconds)
@@ -163,7 +170,7 @@ func driveGo(ctx context.Context, in io.Reader, out io.Writer) error {
 		for i := range parts {
 			g.Go(func() error {
 				for began := time.Now(); began.Before(end); began = time.Now() {
-					err := c.Do(ctx, fmt.Sprint("go-", i), func(context.Context, *client.Hold) error { return nil })
+					err := pair(i)
 					if err != nil {
 						return err
 					}

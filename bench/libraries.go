@@ -17,10 +17,10 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// driverVariable makes this program the driver of the Go library.
+// driverVariable makes this program a driver: of the command in its arguments, or else of the Go library.
 const driverVariable = "VERSUS_DRIVER"
 
-// A library is one contestant of --libraries.
+// A library is one contestant of --libraries or --commands.
 type library struct {
 	language string
 	variant  string   // how our client reaches the cluster, or the name of the peer's library
@@ -34,8 +34,8 @@ type library struct {
 
 func (l *library) name() string { return l.language + ", " + l.variant }
 
-// compareLibraries measures what a lock costs a program in each language.
-func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err error) {
+// compareDrivers measures what a lock costs each contestant. The function contestants starts the other products.
+func (o *options) compareDrivers(ctx context.Context, out io.Writer, contestants func(*daemons, *lockerd) (all []*library, versions []string, err error)) (err error) {
 	d, err := newDaemons(ctx)
 	if err != nil {
 		return err
@@ -47,15 +47,10 @@ func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
-	all, err := o.ourLibraries(d, l)
+	all, versions, err := contestants(d, l)
 	if err != nil {
 		return err
 	}
-	others, versions, err := o.peerLibraries(d)
-	if err != nil {
-		return err
-	}
-	all = append(all, others...)
 	err = o.measureLibraries(d.ctx, all)
 	if d.ctx.Err() != nil {
 		return context.Cause(d.ctx) // a signal has arrived, or a peer's server has exited
@@ -67,15 +62,27 @@ func (o *options) compareLibraries(ctx context.Context, out io.Writer) (err erro
 	return printLibraries(out, fmt.Sprintf("%s; servers of each: %d; rounds: %d", products, o.servers, o.rounds), o.clients, all)
 }
 
-// ourLibraries returns each installed language twice: beside the agent, and with TLS to the servers.
+// allLibraries returns the contestants of --libraries.
+func (o *options) allLibraries(d *daemons, l *lockerd) (all []*library, versions []string, err error) {
+	all, err = o.ourLibraries(d, l)
+	if err != nil {
+		return nil, nil, err
+	}
+	others, versions, err := o.peerLibraries(d)
+	return append(all, others...), versions, err
+}
+
+// programs returns the path of this program, and the directory of lockerd's programs.
+func (o *options) programs() (self, bin string, err error) {
+	self, err = os.Executable()
+	return self, filepath.Dir(cmp.Or(o.lockerd, self)), err
+}
+
+// ourLibraries returns the library of each installed language.
 func (o *options) ourLibraries(d *daemons, l *lockerd) ([]*library, error) {
-	self, err := os.Executable()
+	self, bin, err := o.programs()
 	if err != nil {
 		return nil, err
-	}
-	bin := filepath.Dir(self)
-	if o.lockerd != "" {
-		bin = filepath.Dir(o.lockerd)
 	}
 	certificate, err := exec.CommandContext(d.ctx, filepath.Join(bin, "lockctl"), "keygen", "--cert", l.clientKey, "--any-user").Output()
 	if err == nil {
@@ -88,6 +95,11 @@ func (o *options) ourLibraries(d *daemons, l *lockerd) ([]*library, error) {
 	if err != nil {
 		return nil, err
 	}
+	return o.bothWays(d, l, bin, languages)
+}
+
+// bothWays returns each of our clients twice: beside the agent, and with TLS to the servers.
+func (o *options) bothWays(d *daemons, l *lockerd, bin string, languages []library) ([]*library, error) {
 	servers := ""
 	for _, server := range l.servers {
 		servers += fmt.Sprintf("%q, ", server)

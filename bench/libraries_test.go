@@ -116,3 +116,22 @@ func TestOptionsOfLibraries(t *testing.T) {
 		}
 	}
 }
+
+func TestOptionsOfCommands(t *testing.T) {
+	o, err := parse([]string{"--commands", "--alone"})
+	if err != nil || !slices.Equal(o.clients, []int{1, 8}) {
+		t.Errorf("got %+v and %v, want 1 and 8 jobs", o, err)
+	}
+	_, err = parse([]string{"--commands", "--libraries"})
+	if err == nil || !strings.Contains(err.Error(), "excludes") {
+		t.Errorf("got the error %v for two kinds of comparison", err)
+	}
+}
+
+func TestFailedCommandIsNotTimed(t *testing.T) {
+	var out strings.Builder
+	err := drive(strings.NewReader("1 1000\n"), &out, func(int) error { return runCommand(t.Context(), []string{"/bin/sh", "-c", "exit 3"}) })
+	if err == nil || out.Len() > 0 {
+		t.Errorf("got the error %v and the times %q", err, &out)
+	}
+}

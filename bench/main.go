@@ -39,6 +39,7 @@ type options struct {
 	peers    map[string]string // maps the name of another product to the path of its program
 
 	libraries bool   // measure the libraries of all languages instead
+	commands  bool   // measure the command lines instead
 	python    string // their interpreter
 	source    string // their source tree
 }
@@ -55,6 +56,9 @@ func main() {
 
 func versus(ctx context.Context) error {
 	if os.Getenv(driverVariable) != "" {
+		if len(os.Args) > 1 {
+			return drive(os.Stdin, os.Stdout, func(int) error { return runCommand(ctx, os.Args[1:]) })
+		}
 		return driveGo(ctx, os.Stdin, os.Stdout)
 	}
 	o, err := parse(os.Args[1:])
@@ -66,7 +70,10 @@ func versus(ctx context.Context) error {
 		fmt.Fprintf(os.Stderr, "versus: %s is in memory, so no server waits for a disk; try TMPDIR=/var/tmp\n", os.TempDir())
 	}
 	if o.libraries {
-		return o.compareLibraries(ctx, os.Stdout)
+		return o.compareDrivers(ctx, os.Stdout, o.allLibraries)
+	}
+	if o.commands {
+		return o.compareDrivers(ctx, os.Stdout, o.allCommands)
 	}
 	err = o.run(ctx, os.Stdout)
 	if err == nil && o.baseline != "" && o.servers >= 3 { // fewer servers cannot lose their leader
@@ -94,9 +101,10 @@ func parse(args []string) (*options, error) {
 		return err
 	})
 	f.BoolVar(&o.libraries, "libraries", false, "measure the libraries for Go, Python, Java and Node instead; --clients then counts threads (default 1,16)")
+	f.BoolVar(&o.commands, "commands", false, "measure lockersh, etcdctl lock and flock instead; --clients then counts the jobs that want one lock (default 1,8)")
 	f.StringVar(&o.python, "python", "python3", "with --libraries: the `program` that runs Python")
 	f.StringVar(&o.source, "source", ".", "with --libraries: the `directory` of lockerd's source")
-	f.BoolVar(&o.alone, "alone", false, "with --keyless, --baseline or --libraries: leave out the other products")
+	f.BoolVar(&o.alone, "alone", false, "with --keyless, --baseline, --libraries or --commands: leave out the other products")
 	f.StringVar(&o.out, "out", "versus.svg", "write the chart to this `file`")
 	f.StringVar(&o.lockerd, "lockerd", "", "`path` of lockerd (default: beside this program)")
 	for _, p := range peers {
@@ -116,6 +124,12 @@ func parse(args []string) (*options, error) {
 		return nil, errors.New("--servers, --rounds, --for, --clients and --waiters must be greater than 0")
 	}
 	o.keyless = o.keyless || o.line
+	if o.commands && (o.libraries || o.keyless || o.baseline != "") {
+		return nil, errors.New("--commands excludes --libraries, --keyless, --line and --baseline")
+	}
+	if o.commands && !f.Changed("clients") {
+		o.clients = []int{1, 8}
+	}
 	if o.libraries {
 		err := o.checkLibraries(f.Changed("clients"))
 		if err != nil {
@@ -145,9 +159,9 @@ func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
 	}
-	withItself := o.keyless || o.baseline != "" || o.libraries
+	withItself := o.keyless || o.baseline != "" || o.libraries || o.commands
 	if o.alone && (!withItself || len(o.peers) > 0) {
-		return errors.New("--alone compares lockerd only with itself: give --keyless, --baseline or --libraries, and no path of another product")
+		return errors.New("--alone compares lockerd only with itself: give --keyless, --baseline, --libraries or --commands, and no path of another product")
 	}
 	if o.alone || len(o.peers) > 0 {
 		return nil

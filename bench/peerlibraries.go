@@ -94,17 +94,11 @@ func (o *options) peerLibraries(d *daemons) (all []*library, versions []string, 
 			}
 		}
 		if servers[l.server] == nil {
-			addrs, err := farm.Loopback(o.servers)
+			version, ports, err := o.startPeer(d, l.server)
 			if err != nil {
 				return nil, nil, err
 			}
-			version, _, err := l.server.start(d, o.peers[l.server.name], addrs)
-			if err != nil {
-				return nil, nil, fmt.Errorf("cannot start %s: %w", l.server.name, err)
-			}
-			for _, a := range addrs {
-				servers[l.server] = append(servers[l.server], a.Client())
-			}
+			servers[l.server] = ports
 			if !slices.Contains(versions, version) {
 				versions = append(versions, version)
 			}
@@ -112,4 +106,20 @@ func (o *options) peerLibraries(d *daemons) (all []*library, versions []string, 
 		all = append(all, &library{language: l.language, variant: l.name, command: slices.Concat(l.command, servers[l.server]), peer: true})
 	}
 	return all, versions, nil
+}
+
+// startPeer starts the servers of another product, and returns their client ports.
+func (o *options) startPeer(d *daemons, p *peer) (version string, ports []string, err error) {
+	addrs, err := farm.Loopback(o.servers)
+	if err != nil {
+		return "", nil, err
+	}
+	version, _, err = p.start(d, o.peers[p.name], addrs)
+	if err != nil {
+		return "", nil, fmt.Errorf("cannot start %s: %w", p.name, err)
+	}
+	for _, a := range addrs {
+		ports = append(ports, a.Client())
+	}
+	return version, ports, nil
 }
