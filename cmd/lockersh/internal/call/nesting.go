@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/internal/job"
+	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -197,10 +198,14 @@ func (s *Call) watchDeadlock(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	i := slices.IndexFunc(s.Outer, func(h nested.Hold) bool {
-		held, _ := nested.LocksHeldBy(ctx, &s.Request, h) // if this fails, the hold counts as having none of the locks
-		return len(s.Request.Locks)-len(held) < query.WantedNames(&s.Request, h.InSlots())
-	})
+	i, err := s.blockingOuter(ctx)
+	for pause := proofPause; err != nil; pause = min(2*pause, adviceTime) { // without an answer, a wait for ourselves would never end
+		err = ctxtime.Sleep(ctx, pause)
+		if err != nil {
+			return nil
+		}
+		i, err = s.blockingOuter(ctx)
+	}
 	if i < 0 {
 		fmt.Fprintf(outlet.Stderr(), "lockersh: deadlock: %s; still waiting; use --fail-on-deadlock to end instead\n", cycle)
 		return nil
@@ -229,6 +234,23 @@ func (s *Call) watchDeadlock(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// blockingOuter returns the index of the outer hold that has too many of the wanted locks, or -1.
+func (s *Call) blockingOuter(ctx context.Context) (int, error) {
+	for i, h := range s.Outer {
+		held, err := nested.LocksHeldBy(ctx, &s.Request, h)
+		if errors.As(err, new(exitcode.Misuse)) || errors.Is(err, client.ErrRefused) { // a second question would fail too
+			continue
+		}
+		if err != nil {
+			return -1, err
+		}
+		if len(s.Request.Locks)-len(held) < query.WantedNames(&s.Request, h.InSlots()) {
+			return i, nil
+		}
+	}
+	return -1, nil
 }
 
 // findReservation replaces the wanted locks with those of the ticket's reservation.

@@ -10,7 +10,6 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
-	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -21,29 +20,25 @@ const Mixed = "mixed"
 
 // mixedShareOf is ShareOf if the request or the outer hold has amounts by name.
 func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, error) {
-	l, err := client.New(*want)
-	if err != nil {
-		return nil, exitcode.Misuse{Err: err}
-	}
-	table, err := l.Table(ctx)
-	at := slices.IndexFunc(table.Holds, func(o client.HoldInfo) bool { return o.Fence == h.Fence && o.Owner == h.Owner })
-	if err != nil || at < 0 {
+	parts, err := partsOf(ctx, want, h)
+	if err != nil || len(parts) == 0 {
 		return nil, err
 	}
-	if outer := table.Holds[at]; len(outer.Numbers) == 0 && want.Amounts == nil { // a guest, which has its parent's mode
-		h.Mode = outer.Mode
+	isMixed := slices.ContainsFunc(parts, func(p client.HoldInfo) bool { return len(p.Numbers) > 0 || p.Mode != parts[0].Mode })
+	if !isMixed && want.Amounts == nil { // such as a guest, which has its parent's mode
+		h.Mode = parts[0].Mode
 		if !FitsInto(want, h) {
 			return nil, nil
 		}
 		return ShareOf(ctx, want, h)
 	}
 	g := &client.Grant{Fence: h.Fence}
-	for _, name := range want.Locks {
-		numbers, covered := partOf(want, table.Holds[at], name)
+	for _, part := range parts {
+		numbers, covered := numbersOf(want, part)
 		if !covered {
 			continue
 		}
-		g.Locks, g.Slots, g.Takes = append(g.Locks, name), append(g.Slots, numbers...), append(g.Takes, uint32(len(numbers)))
+		g.Locks, g.Slots, g.Takes = append(g.Locks, part.Lock), append(g.Slots, numbers...), append(g.Takes, uint32(len(numbers)))
 		if len(g.Locks) == query.WantedNames(want, len(g.Slots) > 0) {
 			return g, nil
 		}
@@ -51,17 +46,20 @@ func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Gr
 	return nil, nil
 }
 
-// partOf reports whether a hold covers what the request wants of one lock, and returns the slots for it.
-func partOf(want *client.Options, h client.HoldInfo, name string) (numbers []uint32, covered bool) {
-	i := slices.Index(h.Locks, name)
-	if i < 0 {
-		return nil, false
+// partsOf asks the cluster what the outer hold h has of each wanted lock.
+func partsOf(ctx context.Context, want *client.Options, h Hold) ([]client.HoldInfo, error) {
+	l, err := client.New(*want)
+	if err != nil {
+		return nil, exitcode.Misuse{Err: err}
 	}
-	mode, take := h.Mode, options.TakeOf(want, name)
-	if i < len(h.Modes) {
-		mode = h.Modes[i]
-	}
-	numbers = request.NumbersOf(h.Numbers, h.Takes, h.Locks, name)
+	holds, err := l.Holders(ctx)
+	return slices.DeleteFunc(holds, func(p client.HoldInfo) bool { return p.Fence != h.Fence || p.Owner != h.Owner }), err
+}
+
+// numbersOf reports whether a result of partsOf covers what the request wants of its lock, and returns the slots for it.
+func numbersOf(want *client.Options, part client.HoldInfo) (numbers []uint32, covered bool) {
+	name, mode, numbers := part.Lock, part.Mode, part.Numbers
+	take := options.TakeOf(want, name)
 	if take == 0 {
 		return numbers, mode == Exclusive || mode == "shared" && want.Shared
 	}
@@ -119,29 +117,23 @@ func ShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, 
 
 // slotsHeldBy returns the slots that the outer hold h has in one lock. An exclusive hold has them all.
 func slotsHeldBy(ctx context.Context, want *client.Options, h Hold, name string) (numbers []uint32, err error) {
+	if h.InSlots() {
+		parts, err := partsOf(ctx, want, h)
+		at := slices.IndexFunc(parts, func(p client.HoldInfo) bool { return p.Lock == name })
+		if at < 0 {
+			return nil, err
+		}
+		return parts[at].Numbers, nil
+	}
 	l, err := client.New(*want)
 	if err != nil {
 		return nil, exitcode.Misuse{Err: err}
 	}
-	if !h.InSlots() {
-		why, _ := l.Why(ctx, name) // IPC::Locker has no stored count
-		for n := range min(cmp.Or(why.Slots, want.Slots), transport.MaxTake) {
-			numbers = append(numbers, n)
-		}
-		return numbers, nil
+	why, _ := l.Why(ctx, name) // IPC::Locker has no stored count
+	for n := range min(cmp.Or(why.Slots, want.Slots), transport.MaxTake) {
+		numbers = append(numbers, n)
 	}
-	holds, err := query.Holders(ctx, l, []string{name})
-	if err == nil && !slices.ContainsFunc(holds, func(o client.HoldInfo) bool { return o.Fence == h.Fence }) {
-		var table client.Table // the outer job may run on another host
-		table, err = l.Table(ctx)
-		holds = table.Holds
-	}
-	for _, o := range holds {
-		if o.Fence == h.Fence {
-			numbers = transport.SlotsOf(o.Numbers, o.Locks, name)
-		}
-	}
-	return numbers, err
+	return numbers, nil
 }
 
 // LocksHeldBy asks the cluster which of the wanted locks belong to the outer hold h now.
