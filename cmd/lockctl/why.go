@@ -122,20 +122,8 @@ func (p *program) printQueue(why api.Why) {
 		if v.Deferred {
 			place = "-"
 		}
-		if word := explain.WaitWord(why, v); word != "" {
-			note = "\t" + word
-		}
-		if v.Continues {
-			note = "\tcontinues a job"
-		}
-		if v.Displaces {
-			note = "\tholders give way"
-		}
-		if v.Away {
-			note = "\tpassed over"
-		}
-		if job := explain.WithJob("", v.Job, why.Lock); job != "" {
-			note += "\t" + plain(job)
+		if reason := explain.WaitReason(v); reason != "" {
+			note = "\t" + reason
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s%s\n", place, plain(v.Owner), explain.Wish(v), v.Priority, duration(v.Waited), note+reasonCell(v.Reason))
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/question"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -59,6 +60,8 @@ type Node interface {
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
 	Table(ctx context.Context, stale bool) (schema.Table, error)
+	// ViewTable calls f with the table of a server, which must wait meanwhile.
+	ViewTable(ctx context.Context, stale bool, f func(m *fsm.View, now schema.Millis)) error
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
 	Inquire(ctx context.Context, q question.Question) (question.Answer, error)
 	Orders(ctx context.Context, all bool) ([]api.OrderInfo, error)
@@ -89,7 +92,8 @@ type Console struct {
 
 	drawing chan struct{} // has an element for each running Draw
 
-	states   states
+	states   states // with the whole table
+	frames   states // without it
 	commands commands
 	extracts extracts
 	sums     sums
@@ -100,7 +104,10 @@ type Console struct {
 
 // New returns a console. It starts no goroutine: see [Console.Attach]. [Console.Draw] needs only the node.
 func New(node Node, control *access.Control, identify Identify) *Console {
-	return &Console{node: node, identify: identify, control: control, drawing: make(chan struct{}, maxDrawing), states: states{node: node, turn: make(chan struct{}, 1)}}
+	c := &Console{node: node, identify: identify, control: control, drawing: make(chan struct{}, maxDrawing)}
+	c.states = states{node: node, turn: make(chan struct{}, 1), withTable: true}
+	c.frames = states{node: node, turn: make(chan struct{}, 1)}
+	return c
 }
 
 //go:embed web
@@ -162,12 +169,13 @@ type page struct {
 	Body        any
 	Drawn       template.HTML // replaces Body: see Delegator
 
-	params url.Values
-	pools  map[string]api.Pool // see allPools
-	zone   *time.Location
-	state  *state
-	sight  access.Sight
-	table  schema.Table // only what Who may list
+	waiters []*party // the rows that need their reasons: see addReasons
+	params  url.Values
+	pools   map[string]api.Pool // see allPools
+	zone    *time.Location
+	state   *state
+	sight   access.Sight
+	table   schema.Table // only what Who may list
 }
 
 // newPage returns a page with the parameters of a request.
@@ -180,7 +188,7 @@ func newPage(kind, rawQuery string) (*page, error) {
 	p := &page{Kind: kind, Query: query, params: url.Values{}}
 	given, _ := url.ParseQuery(rawQuery) // it skips a malformed pair
 	for name, values := range given {
-		if len(values[0]) <= schema.MaxName && slices.Contains([]string{param, "pool", "prefix", "sort", "last", "show", "fence"}, name) {
+		if len(values[0]) <= schema.MaxName && (name == param || slices.Contains(choices, name) || slices.Contains(positions, name)) {
 			p.params.Set(name, values[0])
 		}
 	}
@@ -193,6 +201,12 @@ func (p *page) show(s *state) {
 	p.table = p.sight.Visible(s.table)
 }
 
+// fillBody sets p.Body.
+func (c *Console) fillBody(ctx context.Context, p *page) {
+	p.Body = kinds[p.Kind].body(c, ctx, p)
+	c.addReasons(ctx, p)
+}
+
 // serve returns the handler of a kind of page.
 func (c *Console) serve(kind string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -201,7 +215,7 @@ func (c *Console) serve(kind string) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		s, err := c.states.get(r.Context())
+		s, err := c.stateFor(r.Context(), p)
 		if err != nil {
 			w.Header().Set("Refresh", "3") // a reloaded page has lost the script that would retry
 			http.Error(w, "cannot get the status of this node: "+err.Error()+"\nThis page retries by itself.", http.StatusServiceUnavailable)
@@ -217,7 +231,7 @@ func (c *Console) serve(kind string) http.HandlerFunc {
 			p.delegate(r.Context(), s.delegator)
 		}
 		if p.Drawn == "" {
-			p.Body = kinds[kind].body(c, r.Context(), p)
+			c.fillBody(r.Context(), p)
 		}
 
 		var b bytes.Buffer

@@ -3,12 +3,15 @@ package console
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/rules/ident"
+	"github.com/lockerd/lockerd/transport"
 )
 
 const (
@@ -64,11 +67,12 @@ func deadlocksOf(t schema.Table) deadlocks {
 	for _, w := range t.Waits {
 		waits[w.Ticket] = w
 	}
+	names := rowNames(t, waits)
 	for _, c := range t.Deadlocks {
 		if slices.ContainsFunc(c.Links, func(l schema.Link) bool { return waits[l.Ticket] == nil }) {
 			continue
 		}
-		d.texts = append(d.texts, c.Text)
+		d.texts = append(d.texts, names.Replace(c.Text))
 		for i, l := range c.Links {
 			d.waits[l.Ticket], d.holds[l.Outer] = true, true
 			if next := c.Links[(i+1)%len(c.Links)]; next.Outer == 0 {
@@ -78,6 +82,34 @@ func deadlocksOf(t schema.Table) deadlocks {
 		}
 	}
 	return d
+}
+
+// rowNames replaces the owners in the texts of deadlocks with the names that the rows show.
+func rowNames(t schema.Table, waits map[schema.Ticket]*schema.Wait) *strings.Replacer {
+	names, outer := make(map[string]string), make(map[schema.Fence]bool)
+	add := func(owner, user string, p schema.Process) {
+		if ident.UserOf(owner) != owner { // a name that a person has chosen could be any word of the text
+			names[owner] = transport.Printable(rowName(user, p))
+		}
+	}
+	for _, c := range t.Deadlocks {
+		for _, l := range c.Links {
+			outer[l.Outer] = true
+			if w := waits[l.Ticket]; w != nil {
+				add(w.Request.Owner, w.Request.UserName(), w.Request.Process)
+			}
+		}
+	}
+	for _, h := range t.Holds {
+		if outer[h.Fence] {
+			add(h.Owner, h.UserName(), h.Process)
+		}
+	}
+	var pairs []string
+	for _, owner := range slices.Backward(slices.Sorted(maps.Keys(names))) { // a name comes before its beginnings
+		pairs = append(pairs, owner, names[owner])
+	}
+	return strings.NewReplacer(pairs...)
 }
 
 func (d deadlocks) hasHold(h *schema.Hold) bool { return d.holds[h.Fence] }

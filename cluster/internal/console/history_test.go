@@ -60,9 +60,9 @@ func TestLocksAreSortedAndBrowsedByPrefix(t *testing.T) {
 		s.Advance(time.Second)
 	}
 	s.Take("zoe", "h", 1, "web")
-	s.check("/console/search", "", `href="?prefix=db%2F"`, ">db/eu/00<", "And 11 more", "!>web<")
+	s.check("/console/search", "", `href="?prefix=db%2F"`, ">db/eu/00<", "1 to 50 of 61", "!>web<")
 	s.check("/console/search?sort=newest", "", ">web<", ">db/eu/59<")
-	s.check("/console/search?prefix=db/&sort=user", "", "?prefix=db%2Feu%2F&amp;sort=user", ">user40<", ">user41<", "And 10 more")
+	s.check("/console/search?prefix=db/&sort=user", "", "?prefix=db%2Feu%2F&amp;sort=user", ">user40<", ">user41<", "1 to 50 of 60")
 	s.await("/console/search?prefix=db/", "", ">db/eu/free<")
 }
 

@@ -64,7 +64,7 @@ func hostList(_ context.Context, p *page) any {
 	var by string
 	by, p.Sorts = p.choose("sort", "state", "state", "name", "holds", "waiters")
 	if by == "state" {
-		return describe(groups, maxHosts, p.hostRows())
+		return paged(p, "hosts", groups, maxHosts, p.hostRows())
 	}
 	rows := describe(groups, len(groups), p.hostRows()).Rows
 	slices.SortStableFunc(rows, func(a, b hostRow) int {
@@ -76,7 +76,7 @@ func hostList(_ context.Context, p *page) any {
 		}
 		return cmp.Compare(a.Name, b.Name)
 	})
-	return first(rows, maxHosts)
+	return paged(p, "hosts", rows, maxHosts, itself)
 }
 
 // hostPage is the body of a host's page.
@@ -93,7 +93,7 @@ func (c *Console) host(ctx context.Context, p *page) any {
 			here[o] = true
 		}
 	}
-	b := hostPage{Boots: describe(groups, maxRows, p.hostRows())}
+	b := hostPage{Boots: paged(p, "hosts", groups, maxRows, p.hostRows())}
 	b.Holders, b.Waiters = p.sorted(
 		keep(p.table.Holds, func(h *schema.Hold) bool { return here[h.Process.Origin()] }),
 		keep(p.table.Waits, func(w *schema.Wait) bool { return here[w.Request.Process.Origin()] }))

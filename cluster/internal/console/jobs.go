@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/url"
 	"slices"
 	"strconv"
@@ -30,20 +31,15 @@ var errOthersRun = errors.New("the run belongs to another user")
 
 // jobsPage is the body of the list of jobs.
 type jobsPage struct {
-	Prefix  string
-	Filters []option
-	Jobs    foundJobs // by the prefix of their locks
-	Named   foundJobs // by their own names
-}
-
-type foundJobs struct {
-	Rows []jobRow
-	Cut  bool // more jobs match
+	Text, Show string
+	Filters    []option
+	Jobs       some[jobRow] // by the names of their locks
+	Named      some[jobRow] // by their own names
 }
 
 type jobRow struct {
 	api.Job
-	Name                   string
+	Name, URL              string
 	Result, Success, Fault *runRow
 	Strip                  []runRow      // the oldest first
 	Faults                 some[*runRow] // the open ones of named jobs
@@ -56,6 +52,29 @@ func (r jobRow) OtherSuccess() bool {
 	return slices.ContainsFunc(r.Open, func(f api.OpenFailure) bool { return f.OtherSuccess })
 }
 
+// LastIsOpen reports whether the row lists its last result among the open failures.
+func (r jobRow) LastIsOpen() bool {
+	return r.Result != nil && slices.ContainsFunc(slices.Concat(r.Faults.Rows, r.Unnamed.Rows), func(f *runRow) bool { return f.URL == r.Result.URL })
+}
+
+// Tally counts the failures in the strip.
+func (r jobRow) Tally() string {
+	var parts []string
+	switch {
+	case r.Runs == 1 && r.Failures == 1:
+		parts = append(parts, "its only recent run failed")
+	case r.Failures > 0:
+		parts = append(parts, fmt.Sprintf("%d of the last %d runs failed", r.Failures, r.Runs))
+	}
+	switch {
+	case r.EarlierFailures == 1:
+		parts = append(parts, "1 earlier failure is still open")
+	case r.EarlierFailures > 1:
+		parts = append(parts, fmt.Sprint(r.EarlierFailures, " earlier failures are still open"))
+	}
+	return strings.Join(parts, ", and ")
+}
+
 type runRow struct {
 	api.Record
 	Outcome, Class, Time, URL string
@@ -64,6 +83,7 @@ type runRow struct {
 
 // jobPage is the body of the page of one job, with the output of one run.
 type jobPage struct {
+	Part    string // the page counts only the jobs whose names contain it
 	Job     *jobRow
 	Run     *runRow
 	Output  api.Output
@@ -71,8 +91,8 @@ type jobPage struct {
 	Refusal string // why there is no Run
 }
 
-// jobs returns the jobs that the viewer may see, the failures first. cut says that there are more.
-func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages int) (list []api.Job, cut bool) {
+// jobs returns the jobs that the viewer may see, the failures first. If there are more, next is the lock after which they begin.
+func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages int) (list []api.Job, next string) {
 	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
 	defer cancel()
 	q.Stale = p.Status.LeaderID == ""
@@ -85,13 +105,14 @@ func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages i
 		if got.Gaps && p.Kind != "overview" {
 			p.noteOnce("Some runs may be missing, because no reachable server has a part of the history.")
 		}
-		list, cut, q.After = append(list, got.Jobs...), got.Next != "", []byte(transport.FromUTF8(got.Next))
-		if !cut {
+		list, next = append(list, got.Jobs...), transport.FromUTF8(got.Next)
+		q.After = []byte(next)
+		if next == "" {
 			break
 		}
 	}
 	explain.SortJobs(list)
-	return list, cut
+	return list, next
 }
 
 func (p *page) noteOnce(note string) {
@@ -101,29 +122,51 @@ func (p *page) noteOnce(note string) {
 }
 
 func (c *Console) jobList(ctx context.Context, p *page) any {
-	b := jobsPage{Prefix: p.params.Get("prefix")}
-	var show string
-	show, b.Filters = p.choose("show", "all", "all", "failed")
-	b.Jobs = c.findJobs(ctx, p, history.JobQuery{Lock: []byte(b.Prefix), Failed: show == "failed"})
-	if b.Prefix != "" {
-		b.Named = c.findJobs(ctx, p, history.JobQuery{Named: true, Part: []byte(b.Prefix), Failed: show == "failed"})
-		b.Named.Rows = keep(b.Named.Rows, func(r jobRow) bool { return !strings.HasPrefix(r.Name, b.Prefix) })
+	b := jobsPage{Text: strings.TrimSpace(p.params.Get("prefix"))}
+	b.Show, b.Filters = p.choose("show", "all", "all", "failed")
+	b.Jobs = c.findJobs(ctx, p, "jobs", history.JobQuery{LockPart: []byte(b.Text), Failed: b.Show == "failed"})
+	if b.Text != "" {
+		b.Named = c.findJobs(ctx, p, "named", history.JobQuery{Named: true, Part: []byte(b.Text), Failed: b.Show == "failed"})
+		b.Named.Rows = keep(b.Named.Rows, func(r jobRow) bool { return !strings.Contains(strings.ToLower(r.Name), strings.ToLower(b.Text)) })
 	}
 	return b
 }
 
-// findJobs lists the jobs whose locks begin with q.Lock. It reads the failed ones first, so that the others cannot crowd them out.
-func (c *Console) findJobs(ctx context.Context, p *page, q history.JobQuery) foundJobs {
+// findJobs returns a page of the jobs whose locks begin with q.Lock. The failed ones come first, so that the others cannot
+// crowd them out. It reads a limited batch of jobs, after the lock that the parameter position-failed or position-other names.
+// The parameter position itself counts the rows of that batch.
+func (c *Console) findJobs(ctx context.Context, p *page, position string, q history.JobQuery) some[jobRow] {
+	failedAt, otherAt := position+"-failed", position+"-other"
+	batch := func(failed, other string) string { return p.with(position, "", failedAt, failed, otherAt, other) }
 	onlyFailed := q.Failed
-	q.Prefix, q.Failed, q.Recent = true, true, true
-	list, cut := c.jobs(ctx, p, q, jobPages)
-	if !onlyFailed {
-		q.Failed = false
-		others, more := c.jobs(ctx, p, q, 1)
-		list, cut = append(list, keep(others, func(j api.Job) bool { return j.LastFailure == nil && !j.NeedsAttention() })...), cut || more
+	q.Prefix, q.Recent = true, true
+	var list []api.Job
+	var nextFailed, nextOther string
+	if p.params.Get(otherAt) == "" {
+		q.Failed, q.After = true, []byte(p.params.Get(failedAt))
+		list, nextFailed = c.jobs(ctx, p, q, jobPages)
 	}
-	rows := describe(list, 2*maxRows, p.job)
-	return foundJobs{Rows: rows.Rows, Cut: cut || rows.More > 0}
+	if !onlyFailed && nextFailed == "" {
+		var others []api.Job
+		q.Failed, q.After = false, []byte(p.params.Get(otherAt))
+		others, nextOther = c.jobs(ctx, p, q, 1)
+		list = append(list, keep(others, func(j api.Job) bool { return j.LastFailure == nil && !j.NeedsAttention() })...)
+	}
+	rows := paged(p, position, list, 2*maxRows, func(j api.Job) jobRow { return p.namedJob(j, string(q.Part)) })
+	hasEarlier, hasLater := p.params.Get(failedAt)+p.params.Get(otherAt) != "", nextFailed+nextOther != ""
+	if !hasEarlier && !hasLater {
+		return rows
+	}
+	links := cmp.Or(rows.Pager, new(pager))
+	links.Text, links.Last = "", "" // the total is not known
+	if hasEarlier {
+		links.First = batch("", "")
+	}
+	if hasLater {
+		links.Next = cmp.Or(links.Next, batch(nextFailed, nextOther))
+	}
+	rows.Pager = links
+	return rows
 }
 
 // openFailures returns the jobs for the first page.
@@ -169,10 +212,17 @@ func (c *Console) withJobs(v verdict, p *page) verdict {
 }
 
 func (c *Console) job(ctx context.Context, p *page) any {
-	var b jobPage
-	list, _ := c.jobs(ctx, p, history.JobQuery{Lock: []byte(p.Query), Recent: true}, 1)
+	b := jobPage{Part: p.jobPart()}
+	list, _ := c.jobs(ctx, p, history.JobQuery{Lock: []byte(p.Query), Recent: true, Named: b.Part != "", Part: []byte(b.Part)}, 1)
 	if len(list) > 0 {
-		b.Job = new(p.job(list[0]))
+		b.Job = new(p.namedJob(list[0], b.Part))
+	}
+	if p.params.Has("call") {
+		b.Run = p.run(p.Query, c.failedCall(ctx, p, list))
+		if b.Run == nil {
+			b.Refusal = "The history has no such call."
+		}
+		return b
 	}
 	fence, err := strconv.ParseUint(cmp.Or(p.params.Get("fence"), "0"), 10, 64)
 	if err != nil {
@@ -182,7 +232,7 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	ctx, cancel := context.WithTimeoutCause(ctx, 4*clusterWait, fmt.Errorf("no answer within %v", 4*clusterWait))
 	defer cancel()
 	b.Output, err = history.Source(c.node.History).Output(ctx,
-		history.Query{Lock: []byte(p.Query), Fence: schema.Fence(fence), Stale: p.Status.LeaderID == ""},
+		history.Query{Lock: []byte(p.Query), JobPart: []byte(b.Part), Fence: schema.Fence(fence), Stale: p.Status.LeaderID == ""},
 		p.sight.Sees,
 		func(r *history.Record) error {
 			run := r.Describe(p.Who.IsAdmin())
@@ -203,16 +253,68 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	case err != nil:
 		b.Refusal = "Cannot read the output: " + err.Error() + "."
 	}
-	if err == nil && b.Output.Run.Kind == api.RecordWait {
-		b.Run, b.Refusal = nil, "The last call has ended without a run: "+explain.Failure(b.Output.Run)+"."
-	}
 	b.Text = explain.OutputText(b.Output)
 	return b
 }
 
+// failedCall returns the call without a run that a link of runURL names, or nil. Some calls are only in the table, and
+// so among the results of the jobs.
+func (c *Console) failedCall(ctx context.Context, p *page, jobs []api.Job) *api.Record {
+	var known []api.Record
+	for _, j := range jobs {
+		known = append(known, j.Recent...)
+		for _, f := range j.Open {
+			known = append(known, f.Last)
+		}
+		if j.Last != nil {
+			known = append(known, *j.Last)
+		}
+	}
+	isNamed := func(r api.Record) bool { return r.Kind == api.RecordWait && callID(&r) == p.params.Get("call") }
+	if !slices.ContainsFunc(known, isNamed) {
+		text, _, _ := strings.Cut(p.params.Get("call"), "-")
+		ended, _ := strconv.ParseInt(text, 10, 64)
+		x, _ := c.past(ctx, p, history.Query{Lock: []byte(p.Query), Failed: true}, period{since: ended, until: max(ended, 0) + 1})
+		known = describe(x.records, maxRecords, func(r history.Record) api.Record { return r.Describe(p.Who.IsAdmin()) }).Rows
+	}
+	if i := slices.IndexFunc(known, isNamed); i >= 0 {
+		return &known[i]
+	}
+	return nil
+}
+
+// jobURL leads to the latest run under a lock, among those whose job name contains part.
+func jobURL(lock, part string) string {
+	link := "/console/job?name=" + url.QueryEscape(lock)
+	if part != "" {
+		link += "&job=" + url.QueryEscape(part)
+	}
+	return link
+}
+
+// runURL leads to one run, or to one call that has failed without a run.
+func runURL(lock string, r *api.Record) string {
+	if r.Kind == api.RecordWait {
+		return jobURL(lock, "") + "&call=" + callID(r)
+	}
+	return fmt.Sprint(jobURL(lock, ""), "&fence=", r.Fence)
+}
+
+// callID stands in for the fence that a call without a run lacks. It begins with the time of the call's end.
+func callID(r *api.Record) string {
+	return fmt.Sprintf("%d-%x", r.Ended, crc32.ChecksumIEEE(fmt.Appendf(nil, "%q %q %q", r.User, r.Host, r.Job)))
+}
+
+// namedJob is like job, for a job that counts only the runs whose names contain part.
+func (p *page) namedJob(j api.Job, part string) jobRow {
+	r := p.job(j)
+	r.URL = jobURL(r.Name, part)
+	return r
+}
+
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
-	r := jobRow{Job: j, Name: name, Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
+	r := jobRow{Job: j, Name: name, URL: jobURL(name, ""), Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
 	r.Dismiss = p.dismissButton(j)
 	fault := func(f api.OpenFailure) *runRow {
 		row := p.run(name, &f.Last)
@@ -240,10 +342,10 @@ func (p *page) run(lock string, r *api.Record) *runRow {
 	at := time.UnixMilli(cmp.Or(r.Ended, r.Began))
 	row := &runRow{
 		Record: *r, Outcome: explain.Outcome(*r), Class: "unknown", Time: at.In(p.zone).Format(time.DateTime + " MST"),
-		URL: outputURL(lock, r.Fence), Ago: span(time.Since(at).Milliseconds()), Held: span(r.Took),
+		URL: runURL(lock, r), Ago: span(time.Since(at).Milliseconds()), Held: span(r.Took),
 	}
-	if r.Kind == api.RecordWait { // it has no output
-		row.URL = "/console/job?name=" + url.QueryEscape(lock)
+	if r.Kind == api.RecordWait {
+		row.Outcome, row.Held = explain.Failure(*r), span(r.Waited)
 	}
 	switch {
 	case r.Failed:

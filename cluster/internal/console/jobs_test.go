@@ -37,7 +37,7 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 	s.logged("ann", "hr/pay", "hidden", 1)
 	s.check("/console/hosts", "", "verdict amber", "the job nightly needs attention")
 	s.check("/", "", "Jobs that need attention", ">nightly<", "exit 4", "!backup", "!hr/pay")
-	s.check("/console/jobs", "", ">nightly<", `class="failed"`, `class="failed"`, "2 of 2 failed", ">backup<", `class="succeeded"`, "!hr/pay")
+	s.check("/console/jobs", "", ">nightly<", `class="failed"`, `class="failed"`, "2 of the last 2 runs failed", ">backup<", `class="succeeded"`, "!hr/pay")
 	s.check("/console/jobs?show=failed", "", ">nightly<", "!backup")
 	s.check("/v1/jobs?recent=1", "", "nightly", "!hr/pay", "!private.sh")
 	ann := s.Token(keys.Reader)

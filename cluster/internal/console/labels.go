@@ -47,6 +47,12 @@ func (p *page) waitLabels(q *schema.Acquire) []string {
 	for i := range labels {
 		labels[i] = "needs " + labels[i]
 	}
+	switch {
+	case len(q.Locks) > 1 && q.Choice == schema.All:
+		labels = append(labels, "needs all of its locks")
+	case len(q.Locks) > 1 && terms.Take < 2:
+		labels = append(labels, "needs one of its locks")
+	}
 	if q.Mode == schema.Shared {
 		labels = append(labels, "shared")
 	}
@@ -77,13 +83,10 @@ func perLock(locks []string, text func(i int) string) (labels []string) {
 }
 
 func slotAmount(n uint32) string {
-	switch n {
-	case 0:
+	if n == 0 {
 		return ""
-	case 1:
-		return "1 slot"
 	}
-	return fmt.Sprint(n, " slots")
+	return explain.SlotCount(n)
 }
 
 func (p *page) guestLabel(under schema.Fence) string {

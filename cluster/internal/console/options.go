@@ -2,7 +2,6 @@ package console
 
 import (
 	"cmp"
-	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -27,12 +26,6 @@ func (p *page) choose(param, usual string, values ...string) (chosen string, lin
 	return chosen, links
 }
 
-func (p *page) with(param, value string) string {
-	params := maps.Clone(p.params)
-	params.Set(param, value)
-	return "?" + params.Encode()
-}
-
 // zoneOf returns the time zone that the page's script has sent, or else the node's own. A page names the
 // zone that it uses.
 func zoneOf(r *http.Request) *time.Location { return zoneNamed(r.Header.Get("Time-Zone"), time.Local) }
@@ -46,7 +39,7 @@ func zoneNamed(name string, otherwise *time.Location) *time.Location {
 	return otherwise
 }
 
-// sorted puts holds and waiters in the order that the viewer has chosen, and returns the first rows.
+// sorted puts holds and waiters in the order that the viewer has chosen, and returns one page of each.
 func (p *page) sorted(holds []*schema.Hold, waits []*schema.Wait) (holders, waiters some[*party]) {
 	var by string
 	if p.Kind == "lock" {
@@ -70,9 +63,8 @@ func (p *page) sorted(holds []*schema.Hold, waits []*schema.Wait) (holders, wait
 		}
 		return cmp.Compare(a.lock, b.lock)
 	}
-	holders = describe(top(holds, maxRows, func(a, b *schema.Hold) int { return compare(holdKey(a), holdKey(b)) }), maxRows, p.holder)
-	waiters = describe(top(waits, maxRows, func(a, b *schema.Wait) int { return compare(waitKey(a), waitKey(b)) }), maxRows, p.waiter)
-	holders.More, waiters.More = len(holds)-len(holders.Rows), len(waits)-len(waiters.Rows)
+	holders = sortedPage(p, "holds", holds, func(a, b *schema.Hold) int { return compare(holdKey(a), holdKey(b)) }, p.holder)
+	waiters = sortedPage(p, "waiters", waits, func(a, b *schema.Wait) int { return compare(waitKey(a), waitKey(b)) }, p.waiter)
 	return holders, waiters
 }
 

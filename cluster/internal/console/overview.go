@@ -75,13 +75,13 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 	counted.Waits = p.table.CountedWaits()
 	b := overviewPage{
 		Standbys: len(p.table.Waits) - len(counted.Waits),
-		Waits: describe(queuesOf(counted), topWaits, func(q *queue) waitRow {
+		Waits: paged(p, "queues", queuesOf(counted), topWaits, func(q *queue) waitRow {
 			r := waitRow{Lock: q.name, Waiters: len(q.waits), Next: p.waiter(q.waits[0]), Holders: describe(q.holds, topHolders, p.holder), Blocked: p.blocked(q.name)}
 			r.Longest, holders = span(p.table.Age(q.since)), append(holders, r.Holders.Rows...)
 			return r
 		}),
 		Orders: describe(p.state.orders, schema.MaxOpenOrders, p.order).Rows,
-		Nodes:  first(nodesOf(p.state), topNodes),
+		Nodes:  paged(p, "nodes", nodesOf(p.state), topNodes, itself),
 		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *schema.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
 	}
 	b.Failures = c.openFailures(ctx, p)
@@ -90,7 +90,7 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 
 	pauses := view.Pauses(p.table)
 	b.Settle = span(pauses.SettleMS)
-	b.Pauses = describe(keep(pauses.Pauses, func(v api.Pause) bool {
+	b.Pauses = paged(p, "pauses", keep(pauses.Pauses, func(v api.Pause) bool {
 		return v.Scope == api.ScopeHost || p.sight.Sees([]string{transport.FromUTF8(v.Name)})
 	}), maxRows, p.pause)
 	if p.Recording {

@@ -176,8 +176,8 @@ func TestLockRulesHoldInEveryView(t *testing.T) {
 		s.check(path, reader, "secret")
 		s.check(path, "", "!secret")
 	}
-	s.check("/console/search?q=pas", "", "!Used recently")
-	s.check("/console/lock?name=hr/secret", "", "A lock rule hides", "!secret-", "!grants held back")
+	s.check("/console/search?q=pas", "", "!used earlier")
+	s.check("/console/lock?name=hr/secret", "", "A lock rule hides", "!secret-", "!>paused<")
 }
 
 func TestOrdersPausesAndNodesAreListed(t *testing.T) {
@@ -246,9 +246,9 @@ func TestGraphFindsCycleAmongManyWaiters(t *testing.T) {
 	s.Take("alice", "h", 1, "a")
 	s.Take("bob", "h", 2, "b")
 	s.Take("alice", "h", 1, "b")
-	s.check("/console/graph", "", "!deadlock", "And 71 more")
+	s.check("/console/graph", "", "!deadlock", "not drawn: 71")
 	s.Take("bob", "h", 2, "a")
-	s.check("/console/graph", "", "deadlock", "And 72 more")
+	s.check("/console/graph", "", "deadlock", "not drawn: 72")
 }
 
 func TestGraphShowsADeadlockOfNestedJobs(t *testing.T) {

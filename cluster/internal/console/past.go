@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -15,7 +16,7 @@ const (
 	// A page may be fetched several times a second. So the result of a slow read is used again, for ten
 	// times as long as the read took.
 	slowRead  = 50 * time.Millisecond
-	maxCached = 4
+	maxCached = 8
 )
 
 // extract is the result of a query. Its records are not filtered by lock rules.
@@ -31,18 +32,33 @@ type extracts struct {
 	kept map[string]extract
 }
 
-// past returns the latest records that the viewer may see. They reach back for at most the given time.
-func (c *Console) past(ctx context.Context, p *page, q history.Query, back time.Duration) (x extract, ok bool) {
-	q.Limit, q.Stale = maxRecords, p.Status.LeaderID == ""
+// period is a span of time, in Unix milliseconds. The zero value is the whole history.
+type period struct {
+	since, until int64         // 0 is no limit
+	length       time.Duration // without since: how far it reaches back from its end
+}
+
+// bounds returns the beginning and the end of the period.
+func (d period) bounds(now int64) (from, to int64) {
+	to = min(cmp.Or(d.until, now), now)
+	if d.since == 0 && d.length != 0 {
+		return to - d.length.Milliseconds(), to
+	}
+	return d.since, to
+}
+
+// past returns the latest records of a period that the viewer may see.
+func (c *Console) past(ctx context.Context, p *page, q history.Query, back period) (x extract, ok bool) {
+	q.Limit, q.Stale = cmp.Or(q.Limit, maxRecords), p.Status.LeaderID == ""
 	x, err := c.extracts.get(ctx, c.node.History, q, back)
 	if err != nil {
-		p.Notes = append([]string{"Cannot read the history: " + err.Error() + "."}, p.Notes...)
+		p.noteOnce("Cannot read the history: " + err.Error() + ".")
 	}
 	x.records = keep(x.records, func(r history.Record) bool { return p.sight.Sees(r.Locks) })
 	return x, err == nil
 }
 
-func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back time.Duration) (x extract, err error) {
+func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back period) (x extract, err error) {
 	key, began := fmt.Sprint(q, back), time.Now()
 	e.mu.Lock()
 	cached := e.kept[key]
@@ -53,7 +69,8 @@ func (e *extracts) get(ctx context.Context, src history.Source, q history.Query,
 	const wait = 4 * clusterWait // a server's disk may be slow
 	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("no answer within %v", wait))
 	defer cancel()
-	q.Since = began.Add(-back).UnixMilli()
+	q.Since, _ = back.bounds(began.UnixMilli())
+	q.Until = back.until
 	size := 0
 	x.Page, err = src.Walk(ctx, q, func(r *history.Record) bool {
 		x.records = append(x.records, *r)

@@ -64,7 +64,7 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 		tiles, waiters = maxTiles, maxRows
 	}
 
-	b := poolsPage{Others: first(names[len(shown):], maxGroups)}
+	b := poolsPage{Others: paged(p, "pools", names[len(shown):], maxGroups, itself)}
 	var window string
 	window, b.Windows = p.choose("last", "7d", windowNames...)
 	usage := c.usage(ctx, p, slices.Sorted(slices.Values(shown)), windows[window]) // a new order needs no new sums
@@ -75,12 +75,16 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 		unusable := pool.Used + pool.Elsewhere + view.IdleStopped(p.table.Pauses, name, pool.Count, p.state.table.Holds)
 		card := &poolCard{Pool: pool, Name: name, Blocked: p.blocked(name), Free: pool.Count - min(unusable, pool.Count), Usage: usage[name]}
 		card.stops = p.table.Pauses.OfSlots(name)
-		card.Tiles = describe(card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
-		card.Queue, card.Reasons = c.explainQueue(p, name, waiters, whys[i])
-		card.Users = first(view.PoolUsers(p.table, name), waiters)
+		card.Tiles = paged(p, "slots", card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
+		waits := p.waitsFor(name)
+		card.Queue, card.Reasons = paged(p, "waiters", waits, waiters, p.waiter), p.queueReasons(waits, whys[i])
+		card.Users = paged(p, "users", view.PoolUsers(p.table, name), waiters, itself)
+		if len(shown) > 1 { // the card links to the pool's own page instead
+			card.Tiles.Pager, card.Queue.Pager, card.Users.Pager = nil, nil, nil
+		}
 		b.Pools = append(b.Pools, card)
 	}
-	b.Reservations = describe(keep(p.table.Holds, func(h *schema.Hold) bool {
+	b.Reservations = paged(p, "holds", keep(p.table.Holds, func(h *schema.Hold) bool {
 		return h.IsReservation() && slices.ContainsFunc(h.Locks, func(name string) bool { return chosen(name) && pools[name] == api.Pool{} })
 	}), maxRows, p.holder)
 	return b
@@ -110,10 +114,10 @@ func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 			decided[name] = true
 		}
 	}
-	past, ok := c.past(ctx, p, history.Query{Prefix: true, Distinct: true}, 7*day)
+	past, ok := c.past(ctx, p, history.Query{Prefix: true, Distinct: true}, period{length: 7 * day})
 	records := past.records
 	if ok && !past.Done { // other names have filled the answer
-		past, ok = c.past(ctx, p, history.Query{Prefix: true, Distinct: true, Pools: true}, 7*day)
+		past, ok = c.past(ctx, p, history.Query{Prefix: true, Distinct: true, Pools: true}, period{length: 7 * day})
 		records = append(records, past.records...)
 	}
 	if ok && !past.Done {

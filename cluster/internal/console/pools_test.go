@@ -59,7 +59,7 @@ func TestPageOfALockNamesTheCapAndTheStoppedSlots(t *testing.T) {
 	s.check(page, "", "ann waits at the cap of 2", ">at the cap<", "!passed over")
 	s.Apply(schema.PauseSlots{PoolSlots: schema.PoolSlots{Lock: "gpu", Slots: []uint32{0, 2, 3}}, By: "root"})
 	s.Apply(take("bob", 2, "gpu"))
-	s.check(page, "", "slots 0,2-3 stopped", "ann2", ">at the cap<", "bob", "passed over: it needs 2 slots, which is more than are left")
+	s.check(page, "", "slots 0,2-3 stopped", "ann2", ">at the cap<", "bob", "needs 2 slots", "passed over: too few slots are left, because root has stopped slot 0 of gpu; 3 slots are stopped in all")
 }
 
 func TestPagesAndMetricsShowTheUseElsewhere(t *testing.T) {
@@ -68,7 +68,7 @@ func TestPagesAndMetricsShowTheUseElsewhere(t *testing.T) {
 	s.Apply(schema.NoteElsewhere{Lock: "lic", Slots: 3, For: 3_600_000})
 	s.Apply(take("bob", 2, "lic"))
 	s.check(pools, "", "1 of 4 free", "3 in use elsewhere", "no room", "!overdue")
-	s.check("/console/lock?name=lic", "", "3 in use elsewhere", "passed over: it needs 2 slots", "!stopped")
+	s.check("/console/lock?name=lic", "", "3 in use elsewhere", "passed over: too few slots are left, because 3 slots are in use outside the cluster", "!stopped")
 	s.check("/metrics", "", `pool_slots_elsewhere{lock="lic"} 3`, `pool_slots_used{lock="lic"} 0`)
 }
 
@@ -79,7 +79,7 @@ func TestPageOfAFairPoolShowsItsUsers(t *testing.T) {
 		s.Apply(take(owner, 2, "gpu"))
 	}
 	s.Apply(schema.SetSlots{Lock: "gpu", Count: 2, Fair: true, MaxHold: 60_000})
-	s.check(pools, "", "fair shares", "max hold 1m", "Users now", "&lt;ann&gt;", "1 (1 deferred)", "bob", "later jobs can pass it", "<li>", "bob", `<li class="unplaced">`, ">deferred<", "!<ann>")
+	s.check(pools, "", "fair shares", "time limit of at most 1m", "Users now", "&lt;ann&gt;", `"Waiting jobs">1<`, "bob", "later jobs can pass it", "<li>", "bob", `<li class="unplaced">`, ">deferred<", "!<ann>")
 }
 
 func TestPagesNameTheJobForWhichACapKeepsRoom(t *testing.T) {
@@ -91,8 +91,8 @@ func TestPagesNameTheJobForWhichACapKeepsRoom(t *testing.T) {
 		s.Apply(take(fmt.Sprintf("h_%d_secret", i), n, "gpu", "hr/x"))
 	}
 	for _, path := range []string{pools, "/console/lock?name=gpu"} {
-		s.check(path, "", "keeps room for h_1_&lt;ann&gt;, which needs 2", "first job<", "!<ann>", "!secret")
-		s.check(path, s.Token(keys.Reader), "keeps room for h_1_secret")
+		s.check(path, "", "keeps room for &lt;ann&gt;, which needs 2", "first job<", "!<ann>", "!secret")
+		s.check(path, s.Token(keys.Reader), "keeps room for secret")
 	}
 }
 
@@ -184,6 +184,6 @@ func TestPoolShowsItsFailingAndStoppedSlots(t *testing.T) {
 	s.Apply(schema.PauseSlots{PoolSlots: schema.PoolSlots{Lock: "gpu", Slots: []uint32{0, 1}}, By: "root", Reason: "<fan>"})
 	s.await(pools, "", "3 runs, 3 failed")
 	s.check(pools, "", "gpu", "2 of 4 free", "slots 0-1 stopped", "slot 0", "alice", "stopped by root", "1 run, 0 failed",
-		"slot 1", ">stopped<", "&lt;fan&gt;", "3 runs, 3 failed", "slot 2", ">free<", "Most failures", "3 of 3", "a0", "!grants held back", "!no room")
+		"slot 1", ">stopped<", "&lt;fan&gt;", "3 runs, 3 failed", "slot 2", ">free<", "Most failures", "3 of 3", "a0", "!>paused<", "!no room")
 	s.check("/", "", "slot 0 of gpu", "slot 1 of gpu")
 }

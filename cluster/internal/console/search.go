@@ -24,7 +24,8 @@ type searchPage struct {
 	Groups           some[group]
 	Holders, Waiters some[*party]
 	Past             some[string] // matching locks that have only history
-	Jobs             foundJobs
+	Jobs             some[jobRow]
+	Records          some[pastRow]
 	Nodes            some[nodeRow]
 }
 
@@ -40,9 +41,13 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	text, prefix := strings.ToLower(p.Query), p.params.Get("prefix")
 	pid, _ := strconv.ParseInt(text, 10, 32) // 0 unless the text is a number
 	has := func(s string) bool { return strings.Contains(strings.ToLower(s), text) }
+	isRow := func(user string, proc schema.Process) bool { // such as "ann on w1"
+		return strings.Contains(text, " ") && has(rowName(user, proc))
+	}
 	listed := make(map[string]bool)
-	matches := func(locks []string, owner, job string, proc schema.Process) (found bool) {
-		if !slices.ContainsFunc(locks, has) && !has(owner) && !has(job) && !has(proc.Host) && (pid == 0 || int64(proc.PID) != pid) {
+	matches := func(locks []string, owner, user, job string, proc schema.Process) (found bool) {
+		hasPID := pid != 0 && int64(proc.PID) == pid
+		if !hasPID && !slices.ContainsFunc(locks, has) && !slices.ContainsFunc([]string{owner, user, job, proc.Host}, has) && !isRow(user, proc) {
 			return false
 		}
 		for _, name := range locks {
@@ -54,13 +59,16 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	}
 	b := searchPage{Path: p.path(prefix)}
 	b.Holders, b.Waiters = p.sorted(
-		keep(p.table.Holds, func(h *schema.Hold) bool { return matches(h.Locks, h.Owner, h.Call.Name, h.Process) }),
+		keep(p.table.Holds, func(h *schema.Hold) bool { return matches(h.Locks, h.Owner, h.UserName(), h.Call.Name, h.Process) }),
 		keep(p.table.Waits, func(w *schema.Wait) bool {
-			return matches(w.Request.Locks, w.Request.Owner, w.Request.Call.Name, w.Request.Process)
+			return matches(w.Request.Locks, w.Request.Owner, w.Request.UserName(), w.Request.Call.Name, w.Request.Process)
 		}))
 
 	var free []string
-	past, _ := c.past(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Distinct: true}, 7*day)
+	past, ok := c.past(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Text: []byte(p.Query), Distinct: true}, period{})
+	if ok && !past.Done {
+		p.noteOnce("The history has more locks than this page can list. A longer text or a prefix finds the older ones.")
+	}
 	for _, r := range past.records {
 		for _, name := range r.Locks {
 			if !listed[name] && strings.HasPrefix(name, prefix) && has(name) {
@@ -69,10 +77,11 @@ func (c *Console) search(ctx context.Context, p *page) any {
 		}
 	}
 	slices.Sort(free)
-	b.Past, b.Groups = first(free, maxRows), p.groups(prefix, listed)
+	b.Past, b.Groups = paged(p, "names", free, maxRows, itself), p.groups(prefix, listed)
 	if text != "" {
-		b.Jobs = c.findJobs(ctx, p, history.JobQuery{Lock: []byte(prefix), Named: true, Part: []byte(p.Query)})
-		b.Nodes = first(keep(nodesOf(p.state), func(n nodeRow) bool { return has(n.Name) || has(n.Host) }), maxRows)
+		b.Jobs = c.findJobs(ctx, p, "named", history.JobQuery{Lock: []byte(prefix), Named: true, Part: []byte(p.Query)})
+		b.Records, _ = c.records(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Text: []byte(p.Query)}, period{})
+		b.Nodes = paged(p, "nodes", keep(nodesOf(p.state), func(n nodeRow) bool { return has(n.Name) || has(n.Host) }), maxRows, itself)
 	}
 	return b
 }
@@ -103,5 +112,5 @@ func (p *page) groups(prefix string, names map[string]bool) some[group] {
 		}
 	}
 	maps.DeleteFunc(counts, func(_ string, n int) bool { return n < 2 })
-	return describe(slices.Sorted(maps.Keys(counts)), maxGroups, func(s string) group { return group{s, p.with("prefix", s), counts[s]} })
+	return paged(p, "groups", slices.Sorted(maps.Keys(counts)), maxGroups, func(s string) group { return group{s, p.with("prefix", s), counts[s]} })
 }

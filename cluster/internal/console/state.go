@@ -3,9 +3,11 @@ package console
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
@@ -37,8 +39,9 @@ type state struct {
 
 // states reads the node's state for all pages, one read at a time.
 type states struct {
-	node Node
-	turn chan struct{} // a mutex whose wait can be cancelled; guards the fields below
+	node      Node
+	withTable bool
+	turn      chan struct{} // a mutex whose wait can be cancelled; guards the fields below
 
 	last  *state
 	began time.Time // start of the last successful read
@@ -82,8 +85,8 @@ func (s *states) read(ctx context.Context) (*state, error) {
 	}
 	if status.Counts == nil {
 		s.delegateTable(st)
-	} else {
-		s.readServerTable(ctx, st)
+	} else if s.withTable {
+		s.readWholeTable(ctx, st)
 	}
 	s.readTrouble(ctx, st)
 	switch c := status.Counts; {
@@ -98,21 +101,53 @@ func (s *states) read(ctx context.Context) (*state, error) {
 	return st, nil
 }
 
-// readServerTable prefers a linearizable read, because it returns the leader's current time, which
-// the pages need for durations. The fallback is the server's own copy, whose time advances only
-// when a log entry is applied.
-func (s *states) readServerTable(ctx context.Context, st *state) {
+func (s *states) readWholeTable(ctx context.Context, st *state) {
 	if n := st.status.Counts.Holds + st.status.Counts.Waits; n > maxTable {
 		st.note("The table has %d holds and waiters, and the console reads at most %d. Use lockctl locks.", n, maxTable)
 		return
 	}
+	st.readTable(ctx, s.node.Table)
+}
+
+// stateFor returns a state with as much of the table as a page needs. Only the pages that sum up or search all locks read all of it.
+func (c *Console) stateFor(ctx context.Context, p *page) (*state, error) {
+	if kinds[p.Kind].showsTable && p.Kind != "lock" {
+		return c.states.get(ctx)
+	}
+	shared, err := c.frames.get(ctx)
+	if err != nil || p.Kind != "lock" || shared.status.Counts == nil {
+		return shared, err
+	}
+	st := *shared
+	st.notes = slices.Clone(st.notes)
+	st.readTable(ctx, func(ctx context.Context, stale bool) (schema.Table, error) { return c.tableOfLock(ctx, p.Query, stale) })
+	return &st, nil
+}
+
+// tableOfLock returns a table with only the holds and waiters of one lock.
+func (c *Console) tableOfLock(ctx context.Context, name string, stale bool) (schema.Table, error) {
+	var finish func() schema.Table
+	err := c.node.ViewTable(ctx, stale, func(m *fsm.View, now schema.Millis) {
+		outline, holds, waits := m.Outline(), m.Holders(name), slices.Collect(m.Queue(name))
+		finish = func() schema.Table { return outline.Table(now, holds, waits) }
+	})
+	if err != nil {
+		return schema.Table{}, err
+	}
+	return finish(), nil
+}
+
+// readTable prefers a linearizable read, because it returns the leader's current time, which
+// the pages need for durations. The fallback is the server's own copy, whose time advances only
+// when a log entry is applied.
+func (st *state) readTable(ctx context.Context, read func(ctx context.Context, stale bool) (schema.Table, error)) {
 	if st.status.LeaderID != "" {
-		if t, err := ask(ctx, s.node.Table, false); err == nil {
+		if t, err := ask(ctx, read, false); err == nil {
 			st.table, st.hasTable = t, true
 			return
 		}
 	}
-	t, err := ask(ctx, s.node.Table, true)
+	t, err := ask(ctx, read, true)
 	if err != nil {
 		st.note("Cannot read the lock table: %v.", err)
 		return

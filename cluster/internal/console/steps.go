@@ -8,13 +8,15 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // stepLines returns the lines of lockctl why about the steps of the given holders of a lock.
 func (c *Console) stepLines(ctx context.Context, p *page, name string, holders []*party) (lines []string) {
-	if len(holders) == 0 || p.state.status.LeaderID == "" || !hasSteps(p.state.table) {
+	if len(holders) == 0 || p.state.status.LeaderID == "" || !c.hasSteps(ctx, p) {
 		return nil
 	}
 	why, err := ask(ctx, func(ctx context.Context, _ bool) (api.Why, error) { return c.node.Why(ctx, name, "") }, false)
@@ -23,12 +25,13 @@ func (c *Console) stepLines(ctx context.Context, p *page, name string, holders [
 	}
 	view.HideDeadlock(why, p.sight.Sees)
 	for _, h := range why.Holders {
-		if !slices.ContainsFunc(holders, func(row *party) bool { return uint64(row.Fence) == h.Fence }) {
+		i := slices.IndexFunc(holders, func(row *party) bool { return uint64(row.Fence) == h.Fence })
+		if i < 0 {
 			continue // lock rules may hide the holder
 		}
 		for _, line := range explain.StepLines(h.Steps) {
 			if len(holders) > 1 {
-				line = explain.Name(h.Owner) + ": " + line
+				line = transport.Printable(rowName(holders[i].User, holders[i].Process)) + ": " + line
 			}
 			lines = append(lines, line)
 		}
@@ -36,8 +39,10 @@ func (c *Console) stepLines(ctx context.Context, p *page, name string, holders [
 	return lines
 }
 
-// hasSteps saves a question to the cluster where no job has steps or guests.
-func hasSteps(t schema.Table) bool {
-	return slices.ContainsFunc(t.Holds, func(h *schema.Hold) bool { return h.Within() != 0 || h.Under() != 0 }) ||
-		slices.ContainsFunc(t.Waits, func(w *schema.Wait) bool { return w.Within != 0 })
+// hasSteps saves a question to the cluster if no hold of the page has steps or guests.
+func (c *Console) hasSteps(ctx context.Context, p *page) (found bool) {
+	err := c.node.ViewTable(ctx, true, func(m *fsm.View, _ schema.Millis) {
+		found = slices.ContainsFunc(p.table.Holds, func(h *schema.Hold) bool { return m.HasSteps(h.AsOuter()) })
+	})
+	return found || err != nil
 }

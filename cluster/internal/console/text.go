@@ -27,16 +27,13 @@ var helpers = template.FuncMap{
 	"user":    func(p *party) string { return shortName(cmp.Or(p.User, p.Owner)) },
 	"lockURL": lockURL,
 	"poolURL": func(name string) string { return "/console/pools?pool=" + url.QueryEscape(name) },
+	"plusOne": func(n int) int { return n + 1 },
 	"span":    func(ms int64) span { return span(ms) },
 	"hostURL": hostURL,
 	"since":   func(t time.Time) span { return span(time.Since(t).Milliseconds()) },
 }
 
 func lockURL(name string) string { return "/console/lock?name=" + url.QueryEscape(name) }
-
-func outputURL(lock string, fence uint64) string {
-	return fmt.Sprint("/console/job?name=", url.QueryEscape(lock), "&fence=", fence)
-}
 
 // span is a duration in milliseconds. It prints its two largest units.
 type span int64
@@ -82,6 +79,9 @@ func shorten(s string, n int) string {
 type some[T any] struct {
 	Rows []T
 	More int // how many are left out
+
+	Skipped int    // how many are on earlier pages
+	Pager   *pager // nil unless the list has several pages
 }
 
 func first[T any](list []T, n int) some[T] {

@@ -43,6 +43,7 @@ var tickSteps = []int{1, 2, 5, 10, 30, 60, 2 * 60, 5 * 60, 10 * 60, 30 * 60, 360
 // timeline is the history on a lock's page.
 type timeline struct {
 	Windows, Filters []option
+	Filter           historyFilter
 	Zone             string
 	Begins           string // set if the history is shorter than the chosen period
 	Holds, Failed    int
@@ -55,7 +56,7 @@ type timeline struct {
 	Cut              bool // the period has more records than a page reads
 	Records          some[pastRow]
 
-	from, to int64
+	from, to, now int64
 }
 
 type lane struct {
@@ -84,17 +85,24 @@ type pastRow struct {
 	api.Record
 	Start, End, Outcome, Numbers string
 	Wait, Held                   span
-	Output                       string // a link, if a command has run
+	Output                       string // a link, if a command has run or a call has failed
+	Lock                         string // only on a page with several locks
 }
 
 func (c *Console) timeline(ctx context.Context, p *page) *timeline {
-	name, choices := p.choose("last", "24h", windowNames...)
-	w := windows[name]
-	x, ok := c.past(ctx, p, history.Query{Lock: []byte(p.Query)}, w)
+	name, lengths := p.choose("last", "24h", windowNames...)
+	when := period{since: p.moment("since"), until: p.moment("until"), length: windows[name]}
+	q := history.Query{Lock: []byte(p.Query), JobPart: []byte(p.jobPart())}
+	x, ok := c.past(ctx, p, q, when)
 	if !ok {
 		return nil
 	}
-	t := &timeline{Windows: choices, Cut: !x.Done, from: x.Now - w.Milliseconds(), to: x.Now, Zone: p.time(x.Now).Format("MST")}
+	for i, o := range lengths { // a length replaces a beginning
+		lengths[i].URL, lengths[i].Chosen = p.with("last", o.Label, "since", ""), o.Chosen && when.since == 0
+	}
+	t := &timeline{Windows: lengths, Cut: !x.Done, now: x.Now, Zone: p.time(x.Now).Format("MST")}
+	t.from, t.to = when.bounds(x.Now)
+	t.from = min(t.from, t.to-1000)
 	t.skipUnknownStart(p, x)
 	var holds []*history.Record
 	for i := range x.records {
@@ -111,7 +119,12 @@ func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	t.drawTicks(p)
 	var show string
 	show, t.Filters = p.choose("show", "all", "all", "failed")
-	t.Records = describe(keep(x.records, func(r history.Record) bool { return show == "all" || r.Failed() || r.Kind == history.Gap }), maxRows, p.pastRow)
+	t.Filter = historyFilter{Lock: p.Query, Job: p.jobPart(), Since: p.params.Get("since"), Until: p.params.Get("until"), Last: name, Show: show}
+	q.Failed = show == "failed"
+	t.Records, ok = c.records(ctx, p, q, when)
+	if !ok {
+		return nil
+	}
 	return t
 }
 
@@ -140,13 +153,16 @@ func (p *page) time(ms int64) time.Time { return time.UnixMilli(ms).In(p.zone) }
 
 func (p *page) pastRow(r history.Record) pastRow {
 	const layout = "Jan 2 15:04:05"
-	d := r.Describe(p.Who.IsAdmin())
+	d, lock := r.Describe(p.Who.IsAdmin()), p.lockOf(&r)
 	row := pastRow{
 		Record: d, Start: p.time(r.Began).Format(layout), End: p.time(r.Ended).Format(layout),
-		Outcome: explain.Outcome(d), Numbers: explain.SlotRanges(r.SlotsOf(p.Query)), Wait: span(d.Waited), Held: span(d.Took),
+		Outcome: explain.Outcome(d), Numbers: explain.SlotRanges(r.SlotsOf(lock)), Wait: span(d.Waited), Held: span(d.Took),
 	}
-	if r.IsRun() {
-		row.Output = outputURL(p.Query, d.Fence)
+	if r.IsRun() || r.Kind == history.Wait && d.Failed {
+		row.Output = runURL(lock, &d)
+	}
+	if p.Kind != "lock" && len(r.Locks) > 0 {
+		row.Lock = lock
 	}
 	return row
 }
@@ -273,7 +289,7 @@ func (t *timeline) drawQueue(p *page, records []history.Record) {
 	type step struct{ at, by int64 }
 	var steps []step
 	add := func(from, to int64) {
-		if from < to && to > t.from {
+		if from < to && to > t.from && from < t.to {
 			steps = append(steps, step{from, 1}, step{to, -1})
 		}
 	}
@@ -284,7 +300,7 @@ func (t *timeline) drawQueue(p *page, records []history.Record) {
 	}
 	for _, w := range p.table.Waits {
 		if slices.Contains(w.Request.Locks, p.Query) {
-			add(t.to-int64(p.table.Age(w.Since)), t.to)
+			add(t.now-int64(p.table.Age(w.Since)), t.now)
 		}
 	}
 	slices.SortFunc(steps, func(a, b step) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.by, b.by)) })

@@ -86,7 +86,7 @@ func (c *Console) Draw(ctx context.Context, v Visit) (Drawing, error) {
 	case <-ctx.Done():
 		return Drawing{}, context.Cause(ctx)
 	}
-	s, err := c.states.get(ctx)
+	s, err := c.stateFor(ctx, p)
 	if err != nil {
 		return Drawing{}, err
 	}
@@ -95,7 +95,7 @@ func (c *Console) Draw(ctx context.Context, v Visit) (Drawing, error) {
 	p.sight, p.Hides = v.Sight.Recoded(transport.FromUTF8), v.Hides
 	p.Rights = v.Rights.Recoded(transport.FromUTF8)
 	p.show(s)
-	p.Body = k.body(c, ctx, p)
+	c.fillBody(ctx, p)
 	var b bytes.Buffer
 	err = templates.ExecuteTemplate(&b, "body", p)
 	return Drawing{HTML: b.Bytes(), Notes: p.Notes}, err

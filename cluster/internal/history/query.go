@@ -26,6 +26,8 @@ type Query struct {
 	Prefix       bool   // Lock is the beginning of a name
 	Host, User   []byte
 	Job          []byte       // only for Source.Output: the name of the job
+	JobPart      []byte       // only the records whose job name contains this text, in any case
+	Text         []byte       // like JobPart, but a lock, the user, the owner or the host may contain it too
 	Since, Until int64        // a record must overlap this time; 0 is no limit
 	Distinct     bool         // a page needs only the latest ended hold for each list of locks
 	Pools        bool         // with Distinct: and only if that hold had slots of a single pool
@@ -153,10 +155,23 @@ func (q *Query) wants(r *Record) bool {
 	if !q.wantsTime(r.Began, r.Ended) || len(q.Host) > 0 && !schema.MeansHost(string(q.Host), r.Host) && !schema.MeansHost(string(q.Host), r.On) {
 		return false
 	}
+	if !hasPart(r.JobName, q.JobPart) || !q.wantsText(r) {
+		return false
+	}
 	by := r.By
 	if i := strings.LastIndexByte(by, '@'); i >= 0 {
 		by = by[:i]
 	}
 	user := string(q.User)
 	return user == "" || user == r.Owner || user == r.By || user == by || user == r.UserName()
+}
+
+func (q *Query) wantsText(r *Record) bool {
+	has := func(s string) bool { return hasPart(s, q.Text) }
+	return has(r.JobName) || slices.ContainsFunc(r.Locks, has) || has(r.UserName()) || has(r.Owner) || has(r.Host)
+}
+
+// hasPart reports whether a name contains a text, in any case.
+func hasPart(name string, part []byte) bool {
+	return len(part) == 0 || strings.Contains(strings.ToLower(name), strings.ToLower(string(part)))
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/orders"
+	"github.com/lockerd/lockerd/cluster/internal/view"
+	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -69,6 +71,15 @@ type Answer struct {
 	Queues    map[string]history.Present `json:",omitzero"` // see history.PresentIn
 	Hosts     []api.Host                 `json:",omitzero"`
 	TaskHolds []orders.TaskHold          `json:",omitzero"`
+}
+
+// WithDelays completes the waiters in the answer to q. Only the table itself knows their delays, so this is a step of its
+// own, which follows a scan of a snapshot. read calls its argument with the table.
+func (a Answer) WithDelays(q Question, read func(func(*fsm.View))) Answer {
+	if q.Topic == Locks {
+		view.AddDelays(a.Locks.Waiters, read, q.Sight.Sees)
+	}
+	return a
 }
 
 // Encode returns the question for [Decode].

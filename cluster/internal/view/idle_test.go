@@ -87,7 +87,7 @@ func TestWaiterBesideAnIdleSlotIsToldTheReason(t *testing.T) {
 		word, reason string
 	}{
 		"a cap":       {capped, []schema.Acquire{job("ann", 1), job("ann", 2)}, "at the cap", "ann waits at the cap of 2"},
-		"another cap": {fair, []schema.Acquire{job("ann", 1, "seat"), job("ann", 1, "seat")}, "at the cap of another pool", "the cap of another pool holds back a job of ann"},
+		"another cap": {fair, []schema.Acquire{job("ann", 1, "seat"), job("ann", 1, "seat")}, "at the cap of seat", "the cap of another pool holds back a job of ann"},
 		"room beyond the list": {
 			capped, append(slices.Clone(sweep), job("bob", 1), job("bob", 2), job("bob", 1)),
 			"behind its user's first job", "bob has 1 of the 2 slots per user, and the cap keeps room for h_41_bob (train), which needs 2",
@@ -115,7 +115,7 @@ func TestWaiterBesideAnIdleSlotIsToldTheReason(t *testing.T) {
 				m.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: command}}})
 			}
 			why := LockOf(&m.View, 0, "gpu", owner).Why(time.Now(), NoCommands)
-			word, reason := explain.WaitWord(why, why.Waiters[len(why.Waiters)-1]), explain.IdleReason(why, owner)
+			word, reason := explain.WaitReason(why.Waiters[len(why.Waiters)-1]), explain.IdleReason(why, owner)
 			if word != c.word || !strings.HasPrefix(reason, c.reason) {
 				t.Errorf("got %q and %q, want %q and %q", word, reason, c.word, c.reason)
 			}

@@ -20,7 +20,7 @@ func kept(k api.Kept, pool bool) string {
 	case k.Needs > 0:
 		reason = fmt.Sprint("needs ", k.Needs)
 	case k.Count > 0:
-		reason = fmt.Sprintf("allows only %d slots in use", k.Count)
+		reason = "allows only " + SlotCount(k.Count) + " in use"
 	case len(k.Also) > 0:
 		names := make([]string, len(k.Also))
 		for i, name := range k.Also {

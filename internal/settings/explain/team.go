@@ -23,6 +23,9 @@ func Deferral(why api.Why, w api.Waiter) string {
 // WaitsForTurn reports whether only the rule of a fair pool defers a waiter. A waiter that is passed over, lacks
 // stopped slots or is at a cap is deferred too, but would wait in any pool.
 func WaitsForTurn(why api.Why, w api.Waiter) bool {
+	if d := w.Delay; d != nil {
+		return d.Cause == api.DelayDeferred || d.Cause == api.DelayFiller
+	}
 	h := w.Hindrance
 	return w.Deferred && !w.Away && (h == "" || h == api.HindranceFiller) && !isBarred(why, w)
 }

@@ -91,7 +91,7 @@ func TestUserAtADeskOpensPoolsAndJobs(t *testing.T) {
 	b.open("")
 	b.await("Jobs that need attention")
 	b.do(chromedp.Navigate(eval[string](b, `document.querySelector("nav a[href$=jobs]").href`)))
-	b.await("1 of 3 failed")
+	b.await("1 of the last 3 runs failed")
 	b.do(chromedp.Navigate(eval[string](b, `document.querySelector(".strip .failed").href`)))
 	b.await("<b>disk</b> is full")
 	b.open("console/job?name=report")

@@ -237,7 +237,15 @@ func (n *Node) Inquire(_ context.Context, q question.Question) (question.Answer,
 	n.mu.Lock()
 	r := question.Read(&n.m.View, 0, q)
 	n.mu.Unlock()
-	return r.Answer(), nil
+	return r.Answer().WithDelays(q, func(f func(*fsm.View)) { n.With(func(*Facts) { f(&n.m.View) }) }), nil
+}
+
+func (n *Node) ViewTable(_ context.Context, stale bool, f func(*fsm.View, schema.Millis)) error {
+	if err := n.leader(); err != nil && !stale {
+		return err
+	}
+	n.With(func(*Facts) { f(&n.m.View, n.m.Now()) })
+	return nil
 }
 
 func (n *Node) LocksOn(_ context.Context, host string) (api.Locks, error) {

@@ -1,0 +1,66 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lockerd/lockerd/cluster/internal/history"
+)
+
+// This file has the table of past records, with its filter. It reads one page of them, however long the history is.
+
+// inputTime is the format of an input of the type datetime-local.
+const inputTime = "2006-01-02T15:04"
+
+// historyFilter has the fields of the form above a lock's history.
+type historyFilter struct {
+	Lock, Job, Since, Until, Last, Show string
+}
+
+// Narrows reports whether the filter leaves out records of its period.
+func (f historyFilter) Narrows() bool { return f.Job != "" || f.Show == "failed" }
+
+func (p *page) jobPart() string { return strings.TrimSpace(p.params.Get("job")) }
+
+// moment returns the time in a parameter, or 0.
+func (p *page) moment(param string) int64 {
+	text := p.params.Get(param)
+	if text == "" {
+		return 0
+	}
+	at, err := time.ParseInLocation(inputTime, text, p.zone)
+	if err != nil {
+		p.noteOnce("The filter ignores " + shortName(text) + ", which is not a time such as 2030-01-31T23:00.")
+		return 0
+	}
+	return max(at.UnixMilli(), 1)
+}
+
+// records returns the page of a query's records that the viewer has chosen.
+func (c *Console) records(ctx context.Context, p *page, q history.Query, when period) (rows some[pastRow], ok bool) {
+	var links pager
+	cursor, err := history.ParseCursor(p.params.Get("before"))
+	if err == nil {
+		q.Cursor, links.First = cursor, p.with("before", "")
+	}
+	q.Limit = maxRows
+	x, ok := c.past(ctx, p, q, when)
+	if ok && !x.Done {
+		links.Next = p.with("before", x.Next.String())
+	}
+	rows = describe(x.records, len(x.records), p.pastRow)
+	if links != (pager{}) {
+		rows.Pager = &links
+	}
+	return rows, ok
+}
+
+// lockOf returns the lock under which the page shows a record.
+func (p *page) lockOf(r *history.Record) string {
+	if len(r.Locks) == 0 || p.Kind == "lock" || slices.Contains(r.Locks, p.Query) {
+		return p.Query
+	}
+	return r.Locks[0]
+}
