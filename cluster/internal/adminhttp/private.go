@@ -34,13 +34,6 @@ func (p *webPort) admit(w http.ResponseWriter, r *http.Request) bool {
 
 var errNoFrame = errors.New("cannot render the page")
 
-// checkToken answers GET /console/token, with which lockctl console tests its token.
-func (p *webPort) checkToken(w http.ResponseWriter, r *http.Request) {
-	if _, ok := p.caller(w, r); ok {
-		w.WriteHeader(http.StatusNoContent)
-	}
-}
-
 func (p *webPort) checkReader(r *http.Request) error {
 	c, err := p.identify(r)
 	if err != nil {

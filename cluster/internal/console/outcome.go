@@ -44,21 +44,20 @@ func outcomeOf(state, format string, args ...any) outcome {
 func outcomeURL(about url.Values) string { return "/console/outcome?" + about.Encode() }
 
 func (c *Console) serveOutcome(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeoutCause(r.Context(), clusterWait, fmt.Errorf("no answer within %v", clusterWait))
+	defer cancel()
+	who, err := c.identify(r.WithContext(ctx))
 	about := r.URL.Query()
 	name := about.Get("name")
 	id, _ := strconv.ParseUint(about.Get("id"), 10, 64) // no hold or order has the number 0
 	isKnown := about.Get("of") == "thaw" || name != "" && slices.Contains([]string{"break", "forget"}, about.Get("of"))
-	if !isKnown || len(name) > schema.MaxName {
-		http.Error(w, "the query names no action", http.StatusBadRequest)
-		return
-	}
-	ctx, cancel := context.WithTimeoutCause(r.Context(), clusterWait, fmt.Errorf("no answer within %v", clusterWait))
-	defer cancel()
-	who, err := c.identify(r.WithContext(ctx))
 	var o outcome
 	switch {
-	case access.IsDenied(err):
-		http.Error(w, err.Error(), http.StatusUnauthorized)
+	case access.IsDenied(err): // this comes first, because lockctl console tests its token with an empty query
+		writeJSON(w, http.StatusUnauthorized, api.Failure{Error: err.Error()})
+		return
+	case !isKnown || len(name) > schema.MaxName:
+		writeJSON(w, http.StatusBadRequest, api.Failure{Error: "the query names no action"})
 		return
 	case err != nil:
 	case about.Get("of") == "break":
@@ -71,8 +70,13 @@ func (c *Console) serveOutcome(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		o = outcomeOf(underWay, "The result is not known yet: %s.", transport.Printable(err.Error()))
 	}
+	writeJSON(w, http.StatusOK, o)
+}
+
+func writeJSON(w http.ResponseWriter, code int, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(o) // if this fails, the client has gone
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(v) // if this fails, the client has gone
 }
 
 func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock string, fence uint64) (outcome, error) {

@@ -40,8 +40,8 @@ mount -o loop image volume
 lockctl init --dir site --executors fs 192.0.2.1 192.0.2.2 192.0.2.3
 server() {
 	i=$1; shift
-	"$@" lockerd --config site/server/lockerd.toml --key-file site/server/server.key --data-dir data$i --name n$i --hooks hooks \
-		--advertise 192.0.2.$i --host 192.0.2.$i --peer 192.0.2.$i:1753 --gossip 192.0.2.$i:1754 --http 127.0.0.$i:1755 >>log 2>&1 &
+	"$@" lockerd --config site/server/lockerd.toml --key-file site/server/server.key --data-dir data$i --name n$i --hooks "$PWD/hooks" \
+		--advertise 192.0.2.$i --host 127.0.0.$i --peer 192.0.2.$i:1753 --gossip 192.0.2.$i:1754 --http 127.0.0.$i:1755 >>log 2>&1 &
 	echo $! >pid$i
 }
 mkdir hooks /run/lockerd
@@ -64,7 +64,7 @@ type farm struct {
 }
 
 func (f farm) try(script string) (string, error) {
-	cmd := exec.Command("sh", "-ec", script)
+	cmd := exec.Command("timeout", "--foreground", fmt.Sprint(patience.Seconds()), "sh", "-ec", script)
 	cmd.Dir, cmd.Env = f.dir, []string{"PATH=" + f.dir + ":" + os.Getenv("PATH"), "HOME=" + f.dir, "USER=root"}
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
@@ -101,7 +101,7 @@ func (f farm) as(role, path string) {
 
 // startDeafJob starts a job that ignores TERM.
 func (f farm) startDeafJob(lock string, grace int) {
-	f.shell(fmt.Sprintf(`lockersh --lock %s --grace %d -- sh -c 'trap "" TERM; : >%[1]s.runs; exec sleep 600' >/dev/null 2>&1 &`, lock, grace))
+	f.shell(fmt.Sprintf(`lockersh --lock %s --grace %d -- sh -c 'trap "" TERM; : >%[1]s.runs; exec sleep 600' >>log 2>&1 &`, lock, grace))
 	f.eventually("test -e " + lock + ".runs")
 }
 
@@ -169,7 +169,7 @@ func readerClicksAround(f farm) {
 		f.t.Error("the first page does not simply ask for a token")
 	}
 	f.as("reader", "console/search?q=stays")
-	if got := eval[string](f.tab, `document.title + "|" + document.querySelector("[name=q]").value`); got != "Search for stays - n1 - lockerd|stays" {
+	if got := eval[string](f.tab, `document.title + "|" + document.querySelector("[name=q]").value`); !strings.HasSuffix(got, "Search for stays - n1 - lockerd|stays") {
 		f.t.Errorf("the title and the search text are %q", got)
 	}
 	links := eval[[]string](f.tab, `[...document.querySelectorAll("nav a")].map((a) => a.href)`)

@@ -14,7 +14,7 @@ import (
 // TokenRefusal returns why the node refuses the token, or "". A node that cannot check it refuses
 // nothing, because people need the console most when the cluster has no leader.
 func TokenRefusal(ctx context.Context, node http.RoundTripper) string {
-	r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "/console/token", nil) // the address is valid
+	r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "/console/outcome", nil) // the address is valid
 	answer, err := node.RoundTrip(r)
 	if err != nil {
 		return ""
