@@ -192,7 +192,7 @@ func (l *Locker) greet(ctx context.Context, open connector, at endpoint) (*conn,
 	if err != nil {
 		return nil, err
 	}
-	if err := c.handshake(ctx); err != nil {
+	if err := c.handshakeWith(ctx, l.opts.needsNode()); err != nil {
 		c.close()
 		return nil, err
 	}

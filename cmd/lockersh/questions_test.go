@@ -59,6 +59,10 @@ func TestQuestionsOfACall(t *testing.T) {
 		script, fails, want string
 		most                map[string]int
 	}{
+		"one greeting for each connection": {
+			script: `IPCLOCKER_HOST=$IPCLOCKER_HOST:/nowhere lockersh --lock $A --failover 1m echo ran`,
+			want:   "ran\n", most: map[string]int{"VERSION": 2, "FEATURES": 1, "LOCK": 1, "ANCHOR": 1},
+		},
 		"release": {
 			script: `take --lock $B --all; drop --lock $B; echo $?; lockersh --lock $A:$B --all --try echo free`,
 			want:   "0\nfree\n", most: map[string]int{"HOLDS": 0, "UNLOCK": 2},
