@@ -76,24 +76,28 @@ func requestOf(c *schema.GiveUp) schema.Acquire {
 // failCall is giveUp for a request with a Call. Unless the waiter is lost, each failure has an EventWithdrawn. A call that
 // only waits for the result of a run cannot fail.
 func (m *Machine) failCall(c schema.GiveUp) schema.Result {
+	cl := m.asks.get(c.Ask)
+	isKilledStep := cl != nil && cl.wait != nil && m.isKilledStep(&c, cl.wait)
 	if c.Lost {
 		reason := reasonCutOff
 		if m.format >= schema.FormatLedger {
 			reason = cmp.Or(c.Reason, reason)
 		}
 		isCancelled := m.format >= schema.FormatLateNews && m.CancelledBy(c.Ask, c.Owner, c.ID) != ""
-		if !isCancelled && !m.hasReturned(&c) {
+		if !isCancelled && !isKilledStep && !m.hasReturned(&c) {
 			m.jobClerk().NoteLost(&c, nil, schema.CauseUndelivered, reason)
 		}
 		return schema.Result{}
 	}
 	m.jobClerk().TakeBackLost(c.Owner, c.ID)
-	cl := m.asks.get(c.Ask)
+	if isKilledStep {
+		m.excuse(cl.wait)
+	}
 	var w *schema.Wait
 	switch {
 	case c.Exit == schema.ExitNotRun:
 		return schema.Result{}
-	case cl != nil && cl.wait != nil && m.awaitsResult(cl.wait):
+	case isKilledStep, cl != nil && cl.wait != nil && m.awaitsResult(cl.wait):
 		m.endWait(cl, schema.EventWithdrawn, schema.CauseUndelivered)
 		m.grantWaiters()
 		return schema.Result{}
@@ -115,7 +119,7 @@ func (m *Machine) failCall(c schema.GiveUp) schema.Result {
 
 // needsNoReport reports whether the table has the failure already, or would have skipped the call.
 func (m *Machine) needsNoReport(c *schema.GiveUp) bool {
-	if m.jobClerk().HasFailure(c) {
+	if m.jobClerk().HasFailure(c) || m.isExcused(c) {
 		return true
 	}
 	a, age, isReported := requestOf(c), c.Waited, c.Exit != schema.ExitUnknown
@@ -161,7 +165,10 @@ func (m *Machine) hasReturned(c *schema.GiveUp) bool {
 func (m *Machine) loseWaiter(cl *claim, cause schema.Cause) {
 	w := cl.wait
 	m.endWait(cl, schema.EventWithdrawn, cause)
-	if w.Request.Call.Stated() && !m.awaitsResult(w) {
+	switch isStep := m.jobHasResult(w); {
+	case isStep && cause == schema.CauseProcessGone: // after other causes, the client may ask again
+		m.excuse(w)
+	case !isStep && w.Request.Call.Stated() && !m.awaitsResult(w):
 		m.jobClerk().NoteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonCutOff)
 	}
 }
@@ -170,6 +177,10 @@ func (m *Machine) loseWaiter(cl *claim, cause schema.Cause) {
 // reports the failure, because that client may be dead.
 func (m *Machine) refuseWaiter(w *schema.Wait, cause schema.Cause, by string) {
 	m.dismiss(w, cause, by)
+	if cause == schema.CauseUnreserved && w.Request.Wants().Pass.Inner() && m.isEnded(w.Request.Parent()) {
+		m.excuse(w)
+		return
+	}
 	m.noteRefused(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0))), w, cause)
 }
 

@@ -32,7 +32,7 @@ func TestDrainedHostIsFoundWithAndWithoutItsDomain(t *testing.T) {
 		"n1": true, "N1": true, "n1.a.example": true, "n2": true, "N2.A.example": true,
 		"n10": false, "n": false, "n2.b.example": false, "n2.a": false, "n3": false, "": false,
 	} {
-		if got := m.drained(schema.Process{Host: host}); got != want {
+		if got := m.heldBackByDrain(&schema.Acquire{Process: schema.Process{Host: host}}); got != want {
 			t.Errorf("%q: got drained %v, want %v", host, got, want)
 		}
 	}

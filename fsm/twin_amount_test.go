@@ -92,9 +92,9 @@ func (t *twin) passes(w schema.Wait, name string) bool {
 			used, a.Slots = used+share.Take, smaller(a.Slots, share.Count)
 		}
 		limit := cmp.Or(t.stored(name), a.Slots)
-		return !t.paused(name) && used+t.idleStops(name, limit, others) <= limit
+		return !t.pausedForSteps(name) && used+t.idleStops(name, limit, others) <= limit
 	}
-	return t.format >= 7 && !t.paused(name) && a.Mode == schema.Slots && t.fits(a, name, others...)
+	return t.format >= 7 && !t.pausedForSteps(name) && a.Mode == schema.Slots && t.fits(a, name, others...)
 }
 
 // standsBy reports whether a request waits for a whole lock whose holder has enough slots of the pool for it.

@@ -117,6 +117,7 @@ func (t *twin) beginEnding(h schema.Hold, cause schema.Cause, by string, wary bo
 		r.Ending = ending
 		t.answers[h.Ask] = r
 	}
+	t.noteEnd(h, cause, by, schema.ExitUnknown)
 	for _, g := range t.guests(h.Fence, false) {
 		if g.Notice != 0 {
 			t.beginEnding(g, guestCause(cause), by, wary)

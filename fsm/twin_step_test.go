@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -16,4 +17,67 @@ func (t *twin) enclosing(a schema.Acquire) (fence schema.Fence) {
 		}
 	}
 	return fence
+}
+
+// hasJob reports whether the request is a step of a running job that matches.
+func (t *twin) hasJob(a schema.Acquire, match func(schema.Hold) bool) bool {
+	return slices.ContainsFunc(t.holds, func(h schema.Hold) bool {
+		return slices.Contains(a.Inside, h.AsOuter()) && h.Suspended == nil && !h.IsReserved() && match(h)
+	})
+}
+
+func (t *twin) heldBackByDrain(a schema.Acquire) bool {
+	if t.format < 16 {
+		return t.drained(a.Process) && !a.Wants().Pass.Inner()
+	}
+	return t.drained(a.Process) && !t.hasJob(a, func(h schema.Hold) bool { return h.Process.Host == a.Process.Host })
+}
+
+func (t *twin) heldBack(a schema.Acquire) bool {
+	pausesAll := t.format >= 16 && a.Parent() == 0 && slices.Contains(t.pauses, schema.Unpause{})
+	return t.heldBackByDrain(a) || pausesAll && !t.hasJob(a, func(schema.Hold) bool { return true })
+}
+
+func (t *twin) pausedForSteps(name string) bool {
+	others := twin{now: t.now, settled: t.settled}
+	for _, p := range t.pauses {
+		if t.format < 16 || p != (schema.Unpause{}) {
+			others.pauses = append(others.pauses, p)
+		}
+	}
+	return others.paused(name)
+}
+
+// followJobs adds the events of the waiters that a change of the holds or of the format has set aside or put back.
+func (t *twin) followJobs() {
+	before := *t
+	before.holds, before.format = t.placedHolds, t.placedFormat
+	t.placedHolds, t.placedFormat = slices.Clone(t.holds), t.format
+	for _, w := range t.waits {
+		if len(t.pauses) > 0 && before.heldBack(w.Request) != t.heldBack(w.Request) {
+			t.noteAway(before.setAside(w) || t.atCap(w), w)
+			t.want(w, before.queuedLocks())
+		}
+	}
+}
+
+// noteEnd remembers a job that was cut short.
+func (t *twin) noteEnd(h schema.Hold, cause schema.Cause, by string, exit schema.Exit) {
+	hasSteps := slices.ContainsFunc(t.waits, func(w schema.Wait) bool { return slices.Contains(w.Request.Inside, h.AsOuter()) })
+	if t.format >= 16 && hasSteps && isCutShort(&h, cause, exit) {
+		t.cutJobs = append(t.cutJobs, cutJob{&h, cmp.Or(by, h.Owner)})
+	}
+}
+
+func (t *twin) cancelOrphans() {
+	for ; len(t.cutJobs) > 0; t.cutJobs = t.cutJobs[1:] {
+		job := t.cutJobs[0]
+		c := schema.Cancel{By: job.by}
+		for _, w := range t.waits {
+			if slices.Contains(w.Request.Inside, job.hold.AsOuter()) && !meet(w.Request.Locks, job.hold.Locks) {
+				c.Tickets = append(c.Tickets, w.Ticket)
+			}
+		}
+		t.amountCommand(c)
+	}
 }
