@@ -65,7 +65,7 @@ func runNightly(b *testing.B) []time.Duration {
 			if ctx.Err() != nil || b.Failed() {
 				b.Fatalf("gave up waiting for %s, after %d steps", what, n.done.Load())
 			}
-			witness.view(func(m *fsm.View) { ok = reached(m) })
+			witness.server.replica.View(func(m *fsm.View) { ok = reached(m) })
 		}
 	}
 	submit(schema.SetSlots{Lock: "lic", Count: nightlyLicences})
@@ -81,7 +81,7 @@ func runNightly(b *testing.B) []time.Duration {
 		}
 	}
 	var host string
-	witness.view(func(m *fsm.View) { host = m.Holders("nightly")[0].Process.Host })
+	witness.server.replica.View(func(m *fsm.View) { host = m.Holders("nightly")[0].Process.Host })
 	submit(schema.Pause{Scope: schema.ScopeHost, Name: schema.LowerHost(host)})
 	submit(schema.Acquire{Owner: "newcomer", Locks: []string{"lic"}, Block: true, Process: schema.Process{Host: host}, Extras: schema.Extras{Terms: &schema.Terms{Take: 1}}})
 
