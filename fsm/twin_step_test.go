@@ -55,7 +55,7 @@ func (t *twin) followJobs() {
 	t.placedHolds, t.placedFormat = slices.Clone(t.holds), t.format
 	for _, w := range t.waits {
 		if len(t.pauses) > 0 && before.heldBack(w.Request) != t.heldBack(w.Request) {
-			t.noteAway(before.setAside(w) || t.atCap(w), w)
+			t.noteAway(before.away(w), w)
 			t.want(w, before.queuedLocks())
 		}
 	}
