@@ -24,7 +24,8 @@ import (
 
 // A driver is a program that takes locks with one library. For each line "THREADS MILLISECONDS" of its
 // input, so many threads lock and unlock a lock of their own for that long. The driver then
-// prints one line with the time of each pair, in microseconds.
+// prints one line with the time of each pair, in microseconds. With 0 milliseconds, it makes a burst of
+// that many calls instead: see bursts.go.
 type driver struct {
 	cmd    *exec.Cmd
 	in     io.WriteCloser
@@ -70,14 +71,18 @@ func (d *driver) stop() string {
 }
 
 func (d *driver) pairs(threads int, length time.Duration) (cost, error) {
-	overdue := time.AfterFunc(length+timeout, func() { _ = d.cmd.Process.Kill() }) // the read then fails
+	return d.run(threads, max(length.Milliseconds(), 1), length+timeout)
+}
+
+func (d *driver) run(threads int, milliseconds int64, limit time.Duration) (cost, error) {
+	overdue := time.AfterFunc(limit, func() { _ = d.cmd.Process.Kill() }) // the read then fails
 	defer overdue.Stop()
 	before, err := cpuTime(d.cmd.Process.Pid)
 	if err != nil {
 		return cost{}, err
 	}
 	began := time.Now()
-	_, _ = fmt.Fprintln(d.in, threads, max(length.Milliseconds(), 1)) // if the program has ended, the read fails too
+	_, _ = fmt.Fprintln(d.in, threads, milliseconds) // if the program has ended, the read fails too
 	line, err := d.out.ReadString('\n')
 	if err != nil {
 		return cost{}, fmt.Errorf("the program has ended without an answer: %s", d.stop())
@@ -149,6 +154,9 @@ func driveGo(ctx context.Context, in io.Reader, out io.Writer) error {
 	}
 	defer c.Close()
 	return drive(in, out, func(thread int) error {
+		if thread == inBurst {
+			return c.Do(ctx, "go-pool", func(context.Context, *client.Hold) error { return nil }, client.Slots(burstSlots))
+		}
 		return c.Do(ctx, fmt.Sprint("go-", thread), func(context.Context, *client.Hold) error { return nil })
 	})
 }
@@ -169,6 +177,11 @@ func drive(in io.Reader, out io.Writer, pair func(thread int) error) error {
 		var g errgroup.Group
 		for i := range parts {
 			g.Go(func() error {
+				if milliseconds == 0 {
+					err := pair(inBurst)
+					parts[i] = []string{fmt.Sprint(time.Since(end).Microseconds())}
+					return err
+				}
 				for began := time.Now(); began.Before(end); began = time.Now() {
 					err := pair(i)
 					if err != nil {

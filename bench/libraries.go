@@ -51,6 +51,9 @@ func (o *options) compareDrivers(ctx context.Context, out io.Writer, contestants
 	if err != nil {
 		return err
 	}
+	if len(o.bursts) > 0 {
+		return o.measureBursts(d.ctx, out, slices.DeleteFunc(all, func(l *library) bool { return l.peer }))
+	}
 	err = o.measureLibraries(d.ctx, all)
 	if d.ctx.Err() != nil {
 		return context.Cause(d.ctx) // a signal has arrived, or a peer's server has exited
@@ -104,8 +107,16 @@ func (o *options) bothWays(d *daemons, l *lockerd, bin string, languages []libra
 	for _, server := range l.servers {
 		servers += fmt.Sprintf("%q, ", server)
 	}
+	ways := []struct{ name, servers string }{{"agent", fmt.Sprintf("%q, %s", l.socket, servers)}, {"TLS", servers}}
+	if len(o.bursts) > 0 {
+		address, err := distant(d.ctx, l.servers[0])
+		if err != nil {
+			return nil, err
+		}
+		ways[1].name, ways[1].servers = "TLS, 40 ms", fmt.Sprintf("%q", address)
+	}
 	var all []*library
-	for _, way := range []struct{ name, servers string }{{"agent", fmt.Sprintf("%q, %s", l.socket, servers)}, {"TLS", servers}} {
+	for _, way := range ways {
 		config := filepath.Join(d.dir, way.name+".toml")
 		err := os.WriteFile(config, fmt.Appendf(nil, "servers = [%s]\nkey-file = %q\n", way.servers, l.clientKey), 0o600)
 		if err != nil {

@@ -40,6 +40,7 @@ type options struct {
 
 	libraries bool   // measure the libraries of all languages instead
 	commands  bool   // measure the command lines instead
+	bursts    []int  // with libraries: measure bursts of these sizes instead
 	python    string // their interpreter
 	source    string // their source tree
 }
@@ -102,6 +103,7 @@ func parse(args []string) (*options, error) {
 	})
 	f.BoolVar(&o.libraries, "libraries", false, "measure the libraries for Go, Python, Java and Node instead; --clients then counts threads (default 1,16)")
 	f.BoolVar(&o.commands, "commands", false, "measure lockersh, etcdctl lock and flock instead; --clients then counts the jobs that want one lock (default 1,8)")
+	f.IntSliceVar(&o.bursts, "bursts", nil, "with --libraries: measure bursts of these `numbers` of calls instead, also with a node 40 ms away")
 	f.StringVar(&o.python, "python", "python3", "with --libraries: the `program` that runs Python")
 	f.StringVar(&o.source, "source", ".", "with --libraries: the `directory` of lockerd's source")
 	f.BoolVar(&o.alone, "alone", false, "with --keyless, --baseline, --libraries or --commands: leave out the other products")

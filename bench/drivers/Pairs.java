@@ -20,6 +20,14 @@ public class Pairs {
         return times;
     }
 
+    /** Makes one call of a burst, and returns its time. */
+    static List<String> inBurst(long began) throws Exception {
+        try (var lock = Lockerd.acquire("java-pool", "--slots", "50")) {
+            lock.status(0);
+        }
+        return List.of(Long.toString((System.nanoTime() - began) / 1000));
+    }
+
     public static void main(String[] args) throws Exception {
         drive(name -> {
             try (var lock = Lockerd.acquire(name)) {
@@ -31,11 +39,12 @@ public class Pairs {
     static void drive(Pair pair) throws Exception {
         for (var input = new Scanner(System.in); input.hasNextInt(); ) {
             int threads = input.nextInt();
-            long end = System.nanoTime() + input.nextLong() * 1_000_000;
+            long length = input.nextLong() * 1_000_000;
+            long end = System.nanoTime() + length;
             var parts = new ArrayList<FutureTask<List<String>>>();
             for (int i = 0; i < threads; i++) {
                 var name = "java-" + i;
-                parts.add(new FutureTask<>(() -> pairs(pair, name, end)));
+                parts.add(new FutureTask<>(() -> length == 0 ? inBurst(end) : pairs(pair, name, end)));
                 new Thread(parts.get(i)).start();
             }
             var times = new ArrayList<String>();

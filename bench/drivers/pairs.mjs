@@ -36,8 +36,21 @@ async function pairs(name, end) {
   return times;
 }
 
+async function burst(calls) {
+  const { withLock } = await import(pathToFileURL(process.argv[3]));
+  const began = performance.now();
+  const call = async () => [await withLock("node-pool", (hold) => hold.fence, { options: ["--slots", "50"] }), performance.now() - began];
+  const results = await Promise.all(Array.from({ length: calls }, call));
+  if (results.some(([fence], i) => i > 0 && fence < results[i - 1][0])) throw new Error("the calls have lost their order");
+  return results.map(([, time]) => Math.round(time * 1000));
+}
+
 for await (const line of createInterface({ input: process.stdin })) {
   const [tasks, milliseconds] = line.split(" ").map(Number);
+  if (milliseconds === 0) {
+    console.log((await burst(tasks)).join(" "));
+    continue;
+  }
   const end = performance.now() + milliseconds;
   const parts = await Promise.all(Array.from({ length: tasks }, (_, i) => pairs(`node-${i}`, end)));
   console.log(parts.flat().join(" "));

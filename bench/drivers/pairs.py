@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -35,9 +36,27 @@ def pairs(name: str, end: float) -> list[float]:
     return times
 
 
+async def burst(calls: int) -> list[float]:
+    import lockerd
+
+    async def call() -> tuple[int, float]:
+        async with lockerd.Lock("python-pool", slots=50) as lock:
+            fence = lock.fence or 0
+        return fence, time.monotonic() - began
+
+    began = time.monotonic()
+    fences, times = zip(*await asyncio.gather(*(call() for _ in range(calls))))
+    if list(fences) != sorted(fences):
+        sys.exit("the calls have lost their order")
+    return list(times)
+
+
 make_lock = connect(sys.argv[1], sys.argv[2:])
 for line in sys.stdin:
     threads, milliseconds = map(int, line.split())
+    if not milliseconds:
+        print(*[round(seconds * 1e6) for seconds in asyncio.run(burst(threads))], flush=True)
+        continue
     end = time.monotonic() + milliseconds / 1000
     with ThreadPoolExecutor(threads) as pool:
         parts = [pool.submit(pairs, f"python-{i}", end) for i in range(threads)]
