@@ -114,7 +114,7 @@ func (s *Call) OwnHold(l *client.Locker, pid int) nested.Hold {
 		Owner: l.User(), Common: s.JobFence(l.Fence()), Saved: s.Opt.Batch != nil, EndsRest: s.endsRest(),
 		Yielding: nested.Yielding{Replaceable: s.Request.Replace, Preemptible: s.Request.PreemptAfter != 0, Priority: int(s.Request.Priority)},
 	}
-	if l.Grant().Takes != nil && (s.Request.Amounts != nil || s.Opt.Ticket != "" || s.Request.Divide != 0) || s.Opt.Ticket != "" && own.Mode == nested.Exclusive {
+	if l.Grant().Takes != nil && (s.Request.Amounts != nil || s.CommonFence != 0) || s.Opt.Ticket != "" && own.Mode == nested.Exclusive {
 		own.Mode = nested.Mixed
 	}
 	return own
