@@ -49,6 +49,7 @@ func (p *page) breakButton(h *schema.Hold) *action {
 		a.Label, a.Path = "Break now", a.Path+"&now=1"
 	case h.Notice != 0:
 		effect = "The lock is free when its job has ended."
+		about.Set("told", h.Process.Host)
 	}
 	a.Question = fmt.Sprintf("Break the hold of %s on %s? %s", shortName(h.UserName()), locks, effect)
 	a.Title, a.Outcome = a.Label+" "+locks, outcomeURL(about)

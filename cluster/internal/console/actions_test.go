@@ -53,7 +53,7 @@ func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
 	s := serve(t)
 	job := jobWithNotice("a")
 	fence := s.Apply(job).Fence
-	outcome, operator := fmt.Sprint("/console/outcome?of=break&name=a&id=", fence), s.Token(keys.Operator)
+	outcome, operator := fmt.Sprint("/console/outcome?of=break&name=a&told=w1&id=", fence), s.Token(keys.Operator)
 	s.check(outcome, operator, "untouched", "is not broken")
 	s.Apply(schema.Break{Locks: job.Locks, By: "ann", Wary: true})
 	s.Advance(4 * time.Second)

@@ -16,7 +16,6 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
-	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
@@ -61,7 +60,7 @@ func (c *Console) serveOutcome(w http.ResponseWriter, r *http.Request) {
 		return
 	case err != nil:
 	case about.Get("of") == "break":
-		o, err = c.breakOutcome(ctx, c.control.Sight(who), name, id)
+		o, err = c.breakOutcome(ctx, c.control.Sight(who), name, id, about.Get("told"))
 	case about.Get("of") == "forget":
 		o, err = c.forgetOutcome(ctx, c.control.Sight(who), name, about.Get("boot"))
 	default:
@@ -79,7 +78,8 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	_ = json.NewEncoder(w).Encode(v) // if this fails, the client has gone
 }
 
-func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock string, fence uint64) (outcome, error) {
+// breakOutcome follows one hold. told is its host if the break waits for the end of the job, and otherwise empty.
+func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock string, fence uint64, told string) (outcome, error) {
 	if !sight.Sees([]string{lock}) {
 		return outcome{}, errors.New("a lock rule hides this name from you")
 	}
@@ -92,8 +92,13 @@ func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock str
 		return stillHeld(name, holds[i]), nil
 	}
 	job := "its job has not reported an end, and may still run"
-	if c.hasReportedEnd(ctx, sight, lock, fence) {
-		job = "its job has ended"
+	if told != "" {
+		// The table does not record how a broken hold has ended. Only a second break, or a pause for failover, ends it before its job.
+		job = "its job has ended or is paused"
+		if c.isConnected(ctx, sight, told) {
+			job = "its job has ended"
+		}
+		job += ", unless somebody has forced the break"
 	}
 	if len(holds) > 0 {
 		return outcomeOf(done, "The hold is over; %s. Another job holds %s.", job, name), nil
@@ -101,14 +106,10 @@ func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock str
 	return outcomeOf(done, "%s is free; %s.", name, job), nil
 }
 
-// hasReportedEnd reports whether the history has the exit status of a run.
-func (c *Console) hasReportedEnd(ctx context.Context, sight access.Sight, lock string, fence uint64) (ended bool) {
-	q := history.Query{Lock: []byte(lock), Fence: schema.Fence(fence)}
-	_, _ = history.Source(c.node.History).Output(ctx, q, sight.Sees, func(r *history.Record) error {
-		ended = r.Describe(false).Status != nil
-		return errOthersRun // the output is not needed
-	}, false)
-	return ended
+// isConnected reports whether a host is known to have a connected node.
+func (c *Console) isConnected(ctx context.Context, sight access.Sight, host string) bool {
+	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Sight: sight})
+	return err == nil && slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.State == api.HostConnected })
 }
 
 func stillHeld(name string, h api.Hold) outcome {
