@@ -251,7 +251,7 @@ var waitExcuses = []excuse{
 		return j.wasPaused(time.Now(), time.Now()) && !j.fits(j.presentLoads(j.charge.holds))
 	}},
 	{"guides/hosts.md", "A *drain* stops all grants to the jobs of one host", func(j *fateJob, _ *holdFate) bool {
-		return j.host.drained.isSo
+		return j.isDrained()
 	}},
 	{lockctlPage, "a request for more slots than are left, or for the whole pool | It waits", func(j *fateJob, _ *holdFate) bool {
 		return !j.fits(j.loadsWithStops(j.charge.holds, time.Now(), time.Now()))

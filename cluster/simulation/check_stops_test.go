@@ -26,6 +26,8 @@ type poolHistory struct {
 	stored  timeline // it has a stored count
 	paused  timeline
 	maxHold map[time.Duration]*timeline // by limit
+
+	elsewhere [fateSlots + 1]timeline // by the number of slots in use elsewhere
 }
 
 func (s *siteHistory) pool(name string) *poolHistory {
@@ -35,6 +37,7 @@ func (s *siteHistory) pool(name string) *poolHistory {
 	if s.pools[name] == nil {
 		s.pools[name] = &poolHistory{maxHold: map[time.Duration]*timeline{}}
 		s.pools[name].capped[0] = timeline{periods: []period{{}}, isSo: true}
+		s.pools[name].elsewhere[0] = timeline{periods: []period{{}}, isSo: true}
 		s.pools[name].inOrder = timeline{periods: []period{{}}, isSo: true}
 	}
 	return s.pools[name]
@@ -44,12 +47,41 @@ func (s *siteHistory) pool(name string) *poolHistory {
 // Such a limit has still refused the waiters that exceed it.
 func (f *fates) noteLimits(e schema.Entry, o schema.Outcome) {
 	for i, p := range e.Proposals {
-		c, isLimit := p.Command.(schema.SetSlots)
-		if isLimit && o.Results[i].Code == schema.Done {
+		if o.Results[i].Code != schema.Done {
+			continue
+		}
+		switch c := p.Command.(type) {
+		case schema.SetSlots:
 			f.pool(c.Lock).store(c)
+		case schema.NoteElsewhere:
+			f.pool(c.Lock).noteElsewhere(c.Slots)
 		}
 	}
 }
+
+func (pool *poolHistory) noteElsewhere(slots uint32) {
+	for n := range pool.elsewhere {
+		pool.elsewhere[n].add(n == int(slots))
+	}
+}
+
+// usedElsewhere returns the lowest and the highest report that applied to the job's pool in a span. None concerns a guest.
+func (j *fateJob) usedElsewhere(from, to time.Time) (least, most int) {
+	if j.lender() != nil {
+		return 0, 0
+	}
+	pool := j.host.pool(j.lock)
+	least = fateSlots
+	for n := range pool.elsewhere {
+		if pool.elsewhere[n].wasSo(from, to) {
+			least, most = min(least, n), n
+		}
+	}
+	return min(least, most), most
+}
+
+// isDrained reports whether a drain holds the job back now.
+func (j *fateJob) isDrained() bool { return j.host.drained.isSo && !j.spared.isSo }
 
 func (pool *poolHistory) store(c schema.SetSlots) {
 	if limit := time.Duration(c.MaxHold) * time.Millisecond; limit > 0 && pool.maxHold[limit] == nil {
@@ -57,6 +89,9 @@ func (pool *poolHistory) store(c schema.SetSlots) {
 	}
 	for limit, history := range pool.maxHold {
 		history.add(c.MaxHold == millis(limit))
+	}
+	if c.Count == 0 {
+		pool.noteElsewhere(0)
 	}
 	pool.stored.add(c.Count > 0)
 	pool.fair.add(c.Fair)
@@ -66,11 +101,21 @@ func (pool *poolHistory) store(c schema.SetSlots) {
 	}
 }
 
+// formatOfSteps is the first format in which a drain spares the steps of running jobs.
+const formatOfSteps = 16
+
 // noteStops is called after each entry.
 func (f *fates) noteStops(m *fsm.Machine) {
 	pauses := m.Pauses()
 	for _, h := range f.hosts {
 		h.drained.add(len(pauses.Covering(nil, h.name)) > 0)
+	}
+	for _, j := range f.allJobs {
+		if j.outer != nil {
+			h := m.Hold(schema.Fence(j.request.Inside[0].Fence))
+			runsBeside := h != nil && h.Suspended == nil && !h.IsReserved() && h.Process.Host == j.host.name
+			j.spared.add(runsBeside && m.Format() >= formatOfSteps)
+		}
 	}
 	for _, p := range pauses {
 		if p.Scope != schema.ScopeHost {
@@ -103,14 +148,15 @@ func (j *fateJob) stoppedSlots(from, to time.Time) (slots []uint32) {
 	return slots
 }
 
-// lacksSlots reports whether stopped slots have left the request too few at some moment of a span, even in an idle pool.
+// lacksSlots reports whether stopped slots and use elsewhere have left the request too few at some moment of a span, even in an idle pool.
 func (j *fateJob) lacksSlots(from, to time.Time) bool {
 	return !j.fits(j.loadsWithStops(nil, from, to))
 }
 
-// hasHadPoolLimit reports whether a cap, a pause or a stopped slot limited the job's pool at any moment after since.
+// hasHadPoolLimit reports whether a cap, a pause, a stopped slot or use elsewhere limited the job's pool at any moment after since.
 func (j *fateJob) hasHadPoolLimit(since time.Time) bool {
-	return j.lowestCap(since) < fateSlots || len(j.stoppedSlots(since, time.Now())) > 0 || j.wasPaused(since, time.Now())
+	_, elsewhere := j.usedElsewhere(since, time.Now())
+	return elsewhere > 0 || j.lowestCap(since) < fateSlots || len(j.stoppedSlots(since, time.Now())) > 0 || j.wasPaused(since, time.Now())
 }
 
 // lowestCap returns the strictest cap of the job's pool since some time, or the size of the pool.
@@ -181,14 +227,23 @@ func (f *fates) judgeGrant(h *holdFate) {
 	}
 	hasOwnCount := j.takesSlots() && !f.pool(j.lock).stored.wasSo(lately, time.Now())
 	earlierHolds := slices.DeleteFunc(j.obstacles(), func(other *holdFate) bool { return other.Fence > h.Fence })
+	beside := loadOf(j.lock, earlierHolds)
+	beside.stopped, _ = j.usedElsewhere(lately, time.Now())
+	isDrained := j.host.drained.hasBeenSo(lately)
+	isSpared := isDrained && j.spared.wasSo(lately, time.Now())
+	if isSpared {
+		f.reached[sparedStep] = true
+	}
 	switch {
 	case j.lender() != nil:
-	case slices.ContainsFunc(h.Locks, isPaused), j.host.drained.hasBeenSo(lately):
+	case slices.ContainsFunc(h.Locks, isPaused), isDrained && !isSpared:
 		f.fail(j.lock, "OVERTAKEN: %s gets its lock, although an operator has stopped its grants", j)
 	case j.moved: // it has had its slots before
 	case j.exceedsMaxHold(isOlderThanCall):
 		f.fail(j.lock, "OVERTAKEN: %s gets its lock for longer than its pool allows", j)
 	case hasOwnCount && !j.fitsIn(h.Locks[0], loadOf(h.Locks[0], earlierHolds)):
 		f.fail(j.lock, "TWO JOBS: %s gets a slot beyond the smallest count of its pool", j)
+	case beside.stopped > 0 && slices.Contains(h.Locks, j.lock) && !j.fitsIn(j.lock, beside):
+		f.fail(j.lock, "TWO JOBS: %s gets a slot that is in use elsewhere", j)
 	}
 }

@@ -144,3 +144,9 @@ func (j *fateJob) answerOrder(o keep.Order) (report holder.RelayReport) {
 	}
 	return report
 }
+
+// hasLeftContainer reports whether the command has ended before its container, which then counts as work left behind.
+func (j *fateJob) hasLeftContainer() bool {
+	c := j.work.container
+	return c.exists() && j.terms.WaitSession && !commandLives(j) && j.work.habits[herdtest.Command].endAt.Before(c.endAt)
+}

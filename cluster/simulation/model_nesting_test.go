@@ -16,8 +16,12 @@ import (
 // nesting belongs to such a call.
 type nesting struct {
 	outer    *fateJob
-	isWarned bool // of a deadlock
+	isWarned bool     // of a deadlock
+	spared   timeline // the outer job runs on the same host, so a drain lets this step pass
 }
+
+// sparedStep is the goal that a step gets its lock on a drained host.
+const sparedStep = "call spared-step"
 
 func canNest(j *fateJob) bool { return commandRuns(j) && hasHold(j) && j.parent == nil }
 

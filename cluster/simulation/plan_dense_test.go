@@ -13,7 +13,7 @@ const denseWord = "dense"
 // wideFaults hit a whole host or the site. More of them would leave the jobs little time in contact.
 var wideFaults = strings.Fields(`cut cut-outward cut-inward cut-link outage hang-filer fill-filer hang-engine hang-disk no-tasks no-restore
 	restart-node election servers-down reboot lose-host clone drain replace-server
-	no-checkpoint hang-checkpoint close-mounts fail-proc hide-proc cut-rack end-in-doubt troubled-drain`)
+	no-checkpoint hang-checkpoint close-mounts fail-proc hide-proc cut-rack end-in-doubt troubled-drain drain-farm`)
 
 func narrowFaults(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(wideFaults, name) })

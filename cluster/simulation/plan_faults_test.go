@@ -43,7 +43,7 @@ var faultsOfOption = map[string][]string{
 	"failover": {"cut", "cut", "stop-job", "move"}, "exec": {"kill-parent", "stop-shepherd"}, "stdio": {"kill-parent", "signal-stdio", "break"},
 	"for": {"break", "kill-named"}, "reserve": {"break", "finish", "extend", "extend"},
 	"files": {"hang-filer", "hang-filer", "fill-filer", "break", "no-memory", "close-mounts", "cut-rack", "cancel"}, "writes": {"hang-filer", "open-file", "no-memory"},
-	"slots": {"stop-slot", "stop-slot-wait", "cap", "fair", "max-hold", "move", "nest"}, "slow-failover": {"cut", "cut", "forget-name", "forget-silent", "pause-wait", "break"},
+	"slots": {"stop-slot", "stop-slot-wait", "cap", "fair", "max-hold", "move", "nest", "elsewhere", "drain-farm"}, "slow-failover": {"cut", "cut", "forget-name", "forget-silent", "pause-wait", "break"},
 	"checkpoint": {"drain", "drain", "drain", "no-restore", "no-checkpoint", "hang-checkpoint", "troubled-drain", "troubled-drain"}, "preemptible": {"drain"},
 	"checkpoint-every": {"run-again", "run-again", "kill-job", "drain", "troubled-drain"}, "standby": {"look", "run-again"},
 }
@@ -150,6 +150,7 @@ func init() { // the faults start jobs, which refer to the list
 		{"fair", isInPool, func(b blow) {
 			b.stopGrants(schema.SetSlots{Lock: b.job.lock, By: operator}, schema.SetSlots{Lock: b.job.lock, Count: fateSlots, Fair: true, By: operator})
 		}},
+		{"elsewhere", isInPool, blow.useElsewhere},
 		{"max-hold", isInPool, blow.limitHolds},
 		{"pause-wait", anyJob, blow.pauseAndWait},
 		{"stop-slot-wait", isInPool, blow.stopSlotAndWait},
@@ -167,6 +168,7 @@ func init() { // the faults start jobs, which refer to the list
 
 		// Sequences of the above.
 		{"end-in-doubt", isWatchedProgram, blow.endInDoubt},
+		{"drain-farm", canNest, blow.drainFarm},
 		{"troubled-drain", func(j *fateJob) bool { return j.saves && j.holds() }, blow.troubleDrain},
 	}
 }

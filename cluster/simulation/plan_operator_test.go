@@ -119,6 +119,18 @@ func (b blow) limitHolds() {
 	b.stopGrants(schema.SetSlots{Lock: b.job.lock, By: operator}, limit)
 }
 
+// useElsewhere is lockctl slots --elsewhere. It keeps the settings that another fault has stored.
+// No report becomes overdue, because the judge would take that warning for a false alarm.
+func (b blow) useElsewhere() {
+	lock := b.job.lock
+	report := schema.NoteElsewhere{Lock: lock, Slots: 1 + b.rng.Uint32N(fateSlots), For: millis(24 * time.Hour), By: operator}
+	if b.pool(lock).stored.isSo {
+		b.stopGrants(schema.NoteElsewhere{Lock: lock, By: operator}, report)
+		return
+	}
+	b.stopGrants(schema.SetSlots{Lock: lock, By: operator}, schema.SetSlots{Lock: lock, Count: fateSlots, By: operator}, report)
+}
+
 // forgetSilent is lockctl forget --silent-for, which cron starts when the fault's time is over.
 func (b blow) forgetSilent() {
 	b.after(b.lasts, func() {

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -40,4 +41,24 @@ func (b blow) troubleDrain() {
 	b.follow(between(b.rng, 0, time.Second), pickOne(b.rng, []string{"drain", "break", "cancel", "cut"}))
 	b.stopGrants(schema.Unpause{Scope: schema.ScopeHost, Name: name},
 		schema.Pause{Scope: schema.ScopeHost, Name: name, By: operator}, schema.Vacate{Host: name, By: operator, KeepUnsaved: true})
+}
+
+// drainFarm drains the host of a job that goes on to start steps, while slots are in use elsewhere, and a guest brings a ticket.
+// The drain lasts long enough for the judge to miss a step that it holds back.
+func (b blow) drainFarm() {
+	name, lasts := b.host.name, b.lasts
+	b.follow(between(b.rng, 0, time.Second), "elsewhere")
+	b.follow(between(b.rng, 0, 2*time.Second), "nest")
+	b.after(between(b.rng, 0, 2*time.Second), func() {
+		if canNest(b.job) && !b.job.gone {
+			b.callInside(b.job, pickOne(b.rng, b.jobs))
+		}
+	})
+	if i := slices.IndexFunc(b.jobs, (*fateJob).offersTicket); i >= 0 {
+		guest := plannedJob{lock: b.jobs[i].lock, host: pickOne(b.rng, fateHostNames), shape: singleShape, options: lockOption + ",ticket", length: time.Second}
+		b.after(between(b.rng, 0, 2*time.Second), func() { b.startPlanned(guest, 1) })
+	}
+	drain := b
+	drain.lasts = lasts + 2*settleTime
+	drain.stopGrants(schema.Unpause{Scope: schema.ScopeHost, Name: name}, schema.Pause{Scope: schema.ScopeHost, Name: name, By: operator})
 }
