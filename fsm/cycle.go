@@ -64,7 +64,7 @@ func (m *Machine) findDeadlocks() schema.Result {
 
 // survey returns one cycle of each deadlock, sorted by byWaiter. Cycles that share a claim are one deadlock.
 func (dl finder) survey() (list []*schema.Cycle) {
-	if len(dl.cycles) == 0 && !dl.nesting.mayHaveCycle() {
+	if len(dl.cycles) == 0 && !dl.nesting.mayHaveCycle() && !dl.hasNestedParts() {
 		return nil
 	}
 	steps, complete := dl.explore(dl.suspects(), maxSurvey)
@@ -96,7 +96,7 @@ func (dl finder) byNeedToKnow(a, b *schema.Wait) int {
 func (dl finder) suspects() (list []*claim) {
 	wanted := func(s seat) bool { return s.lock.waiting() > 0 }
 	for outer, waiters := range dl.inner {
-		if c := dl.table.holds.byKey.get(uint64(outer.Fence)); c != nil && slices.ContainsFunc(c.seats(), wanted) {
+		if c := dl.table.holds.byKey.get(uint64(outer.Fence)); c != nil && (slices.ContainsFunc(c.seats(), wanted) || dl.mayBlockParts(c.hold)) {
 			list = append(list, waiters...)
 		}
 	}

@@ -30,14 +30,14 @@ type division struct {
 }
 
 type divisionKey struct {
-	divided schema.Fence // see Machine.divided
+	divided schema.Fence // see View.divided
 	lock    string
 }
 
 func isPart(h *schema.Hold) bool { return h.Detail != nil && h.Detail.Part }
 
 // parentOf returns the parent of a guest, or nil. A damaged snapshot cannot make it go in circles.
-func (m *Machine) parentOf(h *schema.Hold) *schema.Hold {
+func (m *View) parentOf(h *schema.Hold) *schema.Hold {
 	if h.Under() >= h.Fence {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (m *Machine) parentOf(h *schema.Hold) *schema.Hold {
 
 // divided returns the hold whose slots the parts under a parent share. A guest that is no part has no
 // slots of its own, so its parts divide the hold above it.
-func (m *Machine) divided(parent schema.Fence) *schema.Hold {
+func (m *View) divided(parent schema.Fence) *schema.Hold {
 	h := m.Hold(parent)
 	for h != nil && h.Under() != 0 && !isPart(h) {
 		h = m.parentOf(h)
@@ -54,7 +54,7 @@ func (m *Machine) divided(parent schema.Fence) *schema.Hold {
 	return h
 }
 
-func (m *Machine) divisionKey(parent schema.Fence, name string) divisionKey {
+func (m *View) divisionKey(parent schema.Fence, name string) divisionKey {
 	if h := m.divided(parent); h != nil {
 		return divisionKey{h.Fence, name}
 	}

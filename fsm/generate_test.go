@@ -57,7 +57,7 @@ func (s *script) entry() schema.Entry {
 }
 
 func (s *script) proposal() schema.Proposal {
-	p := schema.Proposal{Command: s.addYield(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command())))))))}
+	p := schema.Proposal{Command: s.addYield(s.addTicketSteps(s.addParts(s.addGuests(s.addAmounts(s.addTerms(s.addOutages(s.addFailover(s.command()))))))))}
 	p.Command = s.addPins(p.Command)
 	p.Command = s.addElsewhere(s.addStops(p.Command))
 	p.Command = s.addRenewHolds(p.Command)

@@ -205,6 +205,7 @@ func (m *Machine) rejoinPart(ask schema.Ask, a schema.Acquire, c *claim, returne
 		m.markReturned(c)
 	}
 	m.renewWait(ask, a, c)
+	delete(m.deadlocks.cycles, c.wait.Ticket) // it may have missed the event, so the next survey tells it again
 	back := m.returningParts(c)
 	m.noteMissedFailovers(back...)
 	m.requeueParts(back)
