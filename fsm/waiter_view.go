@@ -30,6 +30,9 @@ func (m *View) PauseOf(a *schema.Acquire) *schema.Paused {
 	if len(pauses) == 0 || a.Parent() != 0 { // no pause stops a part of a hold
 		return nil
 	}
+	if m.drainsAll() && !m.heldBackByPause(a) { // the pause of all locks spares a step
+		pauses = pauses[1:]
+	}
 	name := NeededLock(a, func(name string) bool { return pauses.Covering([]string{name}, "") != nil })
 	if name == "" {
 		return nil

@@ -74,7 +74,7 @@ func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {
 	for range 30 {
 		s.Advance(10 * time.Second)
 	}
-	s.check("/", "", "3 jobs need attention", ">render<", ">gpu<", "ann, work", "and 1 more without a name")
+	s.check("/", "", "3 jobs need attention", ">render<", ">gpu<", "ann, work", "and 1 more of jobs without a name")
 	s.Apply(schema.NoteCheckpoint{Owner: "h2_1_ann", Fence: fence + 1, Turn: 1, Continues: true})
 	s.check("/", "", "2 jobs need attention", ">left<", ">gpu<", "!job?name=render")
 	s.check("/console/jobs", "", ">render<", "1 running", "failed over, continued on h2")
@@ -101,7 +101,7 @@ func TestNamedJobsStandBeforeExperiments(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"/", "/console/jobs"} {
-		s.check(path, "", ">gpu<", "job ci", "and 2 more without a name", ">cpu<", "and 2 more without a name")
+		s.check(path, "", ">gpu<", "job ci", "and 2 more of jobs without a name", ">cpu<", "and 2 more of jobs without a name")
 		_, body := s.get(path, "")
 		if strings.Count(body, "ann, work") != 3 || strings.Count(body, "not the same job") != 1 {
 			t.Errorf("%s should have three failures and one hint: %s", path, body)

@@ -277,3 +277,19 @@ func TestCostOfAPageDoesNotGrowWithTheTable(t *testing.T) {
 		}
 	}
 }
+
+func TestAStopThatSparesAStepIsNotItsReason(t *testing.T) {
+	s := serve(t)
+	s.Take("other", "w2", 1, "lic")
+	job := schema.Acquire{Owner: "job", ID: schema.RequestID{1}, Locks: []string{"nightly"}, Process: schema.Process{Host: "w1", PID: 2}}
+	step := schema.Acquire{Owner: "w1_3_ann", Locks: []string{"lic"}, Block: true, Process: schema.Process{Host: "w1", PID: 3}}
+	step.Inside = []schema.Outer{{Fence: s.Apply(job).Fence, ID: job.ID}}
+	s.Apply(step)
+	s.Take("w2_4_bob", "w2", 4, "lic")
+	s.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "w1", By: "eve"})
+	s.Apply(schema.Pause{Scope: schema.ScopePrefix, By: "eve"})
+	want := map[string]string{"w1_3_ann": "", "w2_4_bob": "eve has paused all locks"}
+	if got := s.reasons("/console/lock?name=lic"); !maps.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
