@@ -118,8 +118,8 @@ func loneWaiterHearsOfNoRoom(b *tab) {
 	ctl := b.lockctl()
 	check := func(want bool) {
 		b.open("/console/pools")
-		for _, text := range []string{b.texts("main")[0], ctl.output("why", "gpu"), ctl.output("slots", "gpu")} {
-			if !strings.Contains(text, "1 idle slot is kept for h_2_bob") || strings.Contains(text, "later jobs") != want {
+		for text, bob := range map[string]string{b.texts("main")[0]: "bob", ctl.output("why", "gpu"): "h_2_bob", ctl.output("slots", "gpu"): "h_2_bob"} {
+			if !strings.Contains(text, "1 idle slot is kept for "+bob) || strings.Contains(text, "later jobs") != want {
 				b.t.Errorf("bob has a later job: %v, but he is told:\n%s", want, text)
 			}
 		}
