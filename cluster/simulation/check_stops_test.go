@@ -55,6 +55,23 @@ func (f *fates) noteLimits(e schema.Entry, o schema.Outcome) {
 			f.pool(c.Lock).store(c)
 		case schema.NoteElsewhere:
 			f.pool(c.Lock).noteElsewhere(c.Slots)
+		case schema.Unpause:
+			f.noteResume(c)
+		}
+	}
+}
+
+// noteResume ends the periods of a stop. If a later command of the same entry stops the grants again, noteStops begins new ones.
+func (f *fates) noteResume(c schema.Unpause) {
+	ended := schema.Pauses{{Pause: schema.Pause{Scope: c.Scope, Name: c.Name}}}
+	for _, h := range f.hosts {
+		if len(ended.Covering(nil, h.name)) > 0 {
+			h.drained.add(false)
+		}
+	}
+	for name, pool := range f.pools {
+		if len(ended.Covering([]string{name}, "")) > 0 {
+			pool.paused.add(false)
 		}
 	}
 }
