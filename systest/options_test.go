@@ -93,7 +93,7 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.until(a, "touch x y; lockctl why y; lockctl why z", "(?s)PLACE.*PLACE")
 		u.start(a, "touch z").want(0, "")
 		jobs[2].shows(fmt.Sprintf(`lockersh: deadlock: "%s" holds "z" and waits for "x"; "%s" holds "x" and waits for "y"; "%s" holds "y" and waits for "z"; still waiting`, owner(c), owner(a), owner(b)))
-		u.until(a, "lockctl locks; lockctl why y", `(?s)waits \(deadlock\).*\ndeadlock: .* holds "z"`)
+		u.until(a, "lockctl locks; lockctl why y", `(?s)waits [^\n]*\(in a deadlock\).*\ndeadlock: .* holds "z"`)
 		u.start(a, "lockctl break z").want(0, "Broken.*\n")
 		jobs[0].want(0, "held\ndone\n")
 		jobs[1].want(0, "held\ndone\n")
