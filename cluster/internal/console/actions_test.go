@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -83,7 +84,24 @@ func TestOutcomesRevealNoHiddenLock(t *testing.T) {
 	fence := s.Apply(jobWithNotice("secret")).Fence
 	s.Apply(schema.Break{Locks: []string{"secret"}, By: "root", Wary: true})
 	s.check(fmt.Sprint("/console/outcome?of=break&name=secret&id=", fence), s.Token(keys.Operator), "hides", "!held", "!free")
-	s.check("/console/outcome?of=forget&name=w1", s.Token(keys.Operator), "!secret")
+	s.check("/console/outcome?of=forget&name=w1", s.Token(keys.Operator), "that you may see", "!secret")
+
+	s.Apply(schema.Acquire{Owner: "bob", Locks: []string{"a", "secret2"}, Choice: schema.All})
+	s.check("/console/outcome?of=break&name=a&id=999", s.Token(keys.Operator), "The hold is over", "!free", "!Another")
+}
+
+func TestAThawIsDoneOnlyIfEachNodeHasReportedIt(t *testing.T) {
+	s := serve(t)
+	for node, want := range map[api.OrderNode][]string{
+		{Node: "db1", State: "thawed", Cause: "asked"}: {"done", "db1 is thawed"},
+		{Node: "db1", State: "thawed", Cause: "gone"}:  {"stuck", "check its host", "!is thawed"},
+		{Node: "db1", State: "unknown"}:                {"stuck", "check its host"},
+	} {
+		s.With(func(f *consoletest.Facts) {
+			f.Orders = []api.OrderInfo{{ID: 7, State: api.OrderClosed, Nodes: []api.OrderNode{node}}}
+		})
+		s.check("/console/outcome?of=thaw&id=7", s.Token(keys.Admin), want...)
+	}
 }
 
 func TestOnlyNavigationsStayOutOfTheAuditLog(t *testing.T) {

@@ -100,8 +100,11 @@ func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock str
 		}
 		job += ", unless somebody has forced the break"
 	}
-	if len(holds) > 0 {
+	switch {
+	case len(holds) > 0:
 		return outcomeOf(done, "The hold is over; %s. Another job holds %s.", job, name), nil
+	case sight != nil: // a job that also has a hidden lock may hold this one
+		return outcomeOf(done, "The hold is over; %s.", job), nil
 	}
 	return outcomeOf(done, "%s is free; %s.", name, job), nil
 }
@@ -141,6 +144,9 @@ func (c *Console) forgetOutcome(ctx context.Context, sight access.Sight, host, b
 	}
 	name := shortName(host)
 	if !slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.Boot == boot && h.Holds > 0 }) {
+		if sight != nil {
+			return outcomeOf(done, "The holds of %s that you may see have ended. Lock rules may hide others.", name), nil
+		}
 		return outcomeOf(done, "The holds of %s have ended.", name), nil
 	}
 	a, err = c.node.Inquire(ctx, question.Question{Topic: question.Locks, Sight: sight, Host: host})
@@ -167,15 +173,23 @@ func (c *Console) thawOutcome(ctx context.Context, id uint64) (outcome, error) {
 	case list[i].State != api.OrderClosed:
 		return outcomeOf(untouched, "Order %d is still open: press Thaw again.", id), err
 	}
-	if slices.ContainsFunc(list[i].Nodes, func(n api.OrderNode) bool { return n.State == "unknown" }) {
-		return outcomeOf(stuck, "Order %d has ended, but a disconnected node has not reported its thaw, so check its host: %s.", id, nodeStates(list[i])), err
+	if slices.ContainsFunc(list[i].Nodes, func(n api.OrderNode) bool { return reportedState(n) == "unknown" }) {
+		return outcomeOf(stuck, "Order %d has ended, but a node has not reported its thaw, so check its host: %s.", id, nodeStates(list[i])), err
 	}
 	return outcomeOf(done, "Order %d has ended: %s.", id, nodeStates(list[i])), err
 }
 
+// reportedState is the state of a node's part, without the thaw that the cluster only assumes of a node that is gone.
+func reportedState(n api.OrderNode) string {
+	if n.Cause == "gone" {
+		return "unknown"
+	}
+	return n.State
+}
+
 // nodeStates says what each node has reported.
 func nodeStates(o api.OrderInfo) string {
-	parts := describe(o.Nodes, topParts, func(n api.OrderNode) string { return shortName(n.Node) + " is " + shortName(n.State) })
+	parts := describe(o.Nodes, topParts, func(n api.OrderNode) string { return shortName(n.Node) + " is " + shortName(reportedState(n)) })
 	if parts.More > 0 {
 		parts.Rows = append(parts.Rows, fmt.Sprintf("and lockctl orders --all lists %d more", parts.More))
 	}

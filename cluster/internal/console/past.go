@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 )
 
@@ -19,7 +21,7 @@ const (
 	maxCached = 8
 )
 
-// extract is the result of a query. Its records are not filtered by lock rules.
+// extract is the result of a query, for all viewers with the same sight.
 type extract struct {
 	history.Page
 	records []history.Record
@@ -50,16 +52,17 @@ func (d period) bounds(now int64) (from, to int64) {
 // past returns the latest records of a period that the viewer may see.
 func (c *Console) past(ctx context.Context, p *page, q history.Query, back period) (x extract, ok bool) {
 	q.Limit, q.Stale = cmp.Or(q.Limit, maxRecords), p.Status.LeaderID == ""
-	x, err := c.extracts.get(ctx, c.node.History, q, back)
+	x, err := c.extracts.get(ctx, c.node.History, q, back, p.sight)
 	if err != nil {
 		p.noteOnce("Cannot read the history: " + err.Error() + ".")
 	}
-	x.records = keep(x.records, func(r history.Record) bool { return p.sight.Sees(r.Locks) })
+	x.records = slices.Clone(x.records) // the cache shares them
 	return x, err == nil
 }
 
-func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back period) (x extract, err error) {
-	key, began := fmt.Sprint(q, back), time.Now()
+// get does not count hidden records towards the limit. Otherwise a link to a next page would tell that they match a text.
+func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back period, sight access.Sight) (x extract, err error) {
+	key, began := fmt.Sprintf("%v %v %#v", q, back, sight), time.Now()
 	e.mu.Lock()
 	cached := e.kept[key]
 	e.mu.Unlock()
@@ -73,6 +76,9 @@ func (e *extracts) get(ctx context.Context, src history.Source, q history.Query,
 	q.Until = back.until
 	size := 0
 	x.Page, err = src.Walk(ctx, q, func(r *history.Record) bool {
+		if !sight.Sees(r.Locks) {
+			return false
+		}
 		x.records = append(x.records, *r)
 		return true
 	}, func(p history.Page) bool {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/question"
@@ -190,6 +191,16 @@ func TestAHistoryOfThirtyDaysCanBeReadAndSearched(t *testing.T) {
 	s.check(page+"&since="+at(1)+"&until="+at(900), "", "No records in this time")
 	s.check("/console/search?q=ANCI", "", "used earlier", ">ancient<", "job Archive")
 	s.checkRows("/console/search?q=ann", run, 401)
+}
+
+func TestHiddenRecordsFillNoPage(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "secret/", List: []string{}})
+	s.runNamed("open", "", 0)
+	for range 60 {
+		s.runNamed("secret/merger", "", 0)
+	}
+	s.check("/console/search?q=merg", "", "!Next page")
+	s.check("/console/search?q=ann", "", `title="Show the`, "!Next page", "!merger")
 }
 
 func TestEveryJobCanBeReachedAndFiltered(t *testing.T) {
