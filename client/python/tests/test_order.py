@@ -148,16 +148,21 @@ class Order(Case):
 
     def test_calls_do_not_wait_for_each_others_answers(self) -> None:
         place = private("_Place")
-        note_answer, sent = place.note_answer, threading.Barrier(5)
+        note_answer, sent = place.note_answer, threading.Barrier(6)
 
         def late_answer(self: Any, is_queued: bool) -> None:
-            if self.number:  # the first call may be gone before it has a follower
-                sent.wait(PATIENCE)
+            sent.wait(PATIENCE)
             note_answer(self, is_queued)
 
         async def burst() -> List[int]:
             notes: List[int] = []
-            await asyncio.gather(*[self.note(notes, number) for number in range(6)])
+            threads: List[Any] = []  # a call that is still alone when it asks gets no follower
+            with tuned(_start_work=threads.append):
+                tasks = [asyncio.ensure_future(self.note(notes, number)) for number in range(6)]
+                await asyncio.sleep(0)
+            for thread in threads:
+                in_thread(thread)
+            await asyncio.gather(*tasks)
             return notes
 
         with mock.patch.object(place, "note_answer", late_answer):
@@ -179,6 +184,28 @@ class Order(Case):
 
         with tuned(_WINDOW=2):
             self.assertEqual(asyncio.run(calls()), [3, 0, 1, 2])
+
+    def test_full_window_keeps_no_call_with_other_terms_back(self) -> None:
+        async def calls() -> List[int]:
+            notes: List[int] = []
+            with Lock(self.name):
+                tasks = [asyncio.ensure_future(self.note(notes, number)) for number in range(3)]
+                await asyncio.sleep(0)
+                (line,) = [line for key, line in private("_lines").items() if key[0] == self.name]
+                tasks.append(asyncio.ensure_future(self.note(notes, 3, reentrant=True)))
+                await asyncio.sleep(0)
+                self.assertFalse(line.parked, "the call might borrow the hold of a lockersh")
+                for _ in range(2):
+                    with self.assertRaises(lockerd.Busy):
+                        await asyncio.wait_for(self.note(notes, -1, timeout=0), PATIENCE)
+                tasks += [asyncio.ensure_future(self.note(notes, number, priority=10)) for number in (4, 5)]
+                await asyncio.sleep(0)
+                await self.until(lambda: not line.unplaced)
+            await asyncio.gather(*tasks)
+            return notes
+
+        with tuned(_WINDOW=2):
+            self.assertEqual(asyncio.run(calls()), [4, 5, 0, 1, 2, 3])
 
     def test_timeouts_pass_under_a_frozen_clock(self) -> None:
         async def calls() -> None:
