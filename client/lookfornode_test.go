@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,17 +23,23 @@ func (distantConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192,
 func TestHostWithoutNodeOpensOneConnection(t *testing.T) {
 	for name, c := range map[string]struct {
 		isNode bool
+		fails  bool // at the first LOCK
 		wait   time.Duration
 		want   int
 	}{
 		"at once":                  {want: 1},
 		"after a long wait":        {wait: noNodeTime, want: 2},
+		"after a failed attempt":   {fails: true, want: 3},
 		"the server is a node too": {isNode: true, want: 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := newFake(t, 2, nil)
+			var hasFailed atomic.Bool
 			server.setIntercept(func(q transport.Request, w io.Writer) bool {
 				switch {
+				case q.Verb == transport.VerbLock && c.fails && !hasFailed.Load():
+					hasFailed.Store(true)
+					_, _ = w.Write(transport.Status{Fault: &transport.Fault{Word: transport.WordTooMany}}.Append(nil, 2))
 				case q.Verb != transport.VerbAnchor:
 					return false
 				case c.isNode:
@@ -46,7 +53,7 @@ func TestHostWithoutNodeOpensOneConnection(t *testing.T) {
 				nc, err := new(net.Dialer).DialContext(ctx, "unix", server.addr())
 				return distantConn{nc}, err
 			}
-			l := newLocker(t, Options{Locks: []string{"x"}, Anchors: true, Dial: dial, ConnectTries: 1})
+			l := newLocker(t, Options{Locks: []string{"x"}, Anchors: true, Dial: dial, ConnectTries: 2, ConnectDelay: time.Millisecond})
 			err := l.Lock(t.Context())
 			if err != nil {
 				t.Fatal(err)
