@@ -42,3 +42,13 @@ func TestCSVNamesTheEnclosingHoldAndTheJob(t *testing.T) {
 		t.Errorf("got %q", text)
 	}
 }
+
+func TestWhyNamesTheJobsOfHoldersAndWaiters(t *testing.T) {
+	var out strings.Builder
+	p := &program{out: &getopt.Output{Writer: &out}}
+	holder := api.Holder{Hold: api.Hold{Lock: "vcs", Job: "alu"}}
+	p.printWhy(api.Why{Lock: "vcs", Holds: 1, Holders: []api.Holder{holder}, Queue: 1, Waiters: []api.Waiter{{Place: 1, Job: "fpu"}}}, "_ann")
+	if text := out.String(); !strings.Contains(text, "its job is alu") || !strings.Contains(text, "job fpu") {
+		t.Errorf("got %q", text)
+	}
+}

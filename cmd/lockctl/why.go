@@ -125,6 +125,9 @@ func (p *program) printQueue(why api.Why) {
 		if reason := explain.WaitReason(v); reason != "" {
 			note = "\t" + reason
 		}
+		if job := explain.WithJob("", v.Job, why.Lock); job != "" {
+			note += "\t" + plain(job)
+		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s%s\n", place, plain(v.Owner), explain.Wish(v), v.Priority, duration(v.Waited), note+reasonCell(v.Reason))
 	}
 	w.Flush()
