@@ -3,6 +3,7 @@ package systest
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -17,18 +18,27 @@ import (
 // each page. An example is an indented line that begins with "$ ". The indented lines after it are its
 // whole output, in which "..." stands for any text, and the number of blanks does not count. A lockctl
 // command is repeated until its output matches, because that output may depend on the progress of
-// background jobs.
+// background jobs. A fenced block of the language make becomes the file Makefile.
 func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{})
 	defaults := filepath.Join(t.TempDir(), "client.toml") // the pages assume the defaults of lockctl init
 	must(t, os.WriteFile(defaults, []byte("[lockersh]\nfailover = \"5m\"\n"), 0o644))
-	for page, at := range map[string]*farm.Node{"../README": nil, "guides/getting-started": nil, "guides/jobs": f.Nodes[0], "guides/once": f.Nodes[0], "guides/results": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/scripts": f.Nodes[0], "reference/stdio": f.Nodes[0], "guides/recipes-schedules": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/pools": f.Nodes[0]} {
+	for page, at := range map[string]*farm.Node{"../README": nil, "guides/getting-started": nil, "guides/jobs": f.Nodes[0], "guides/once": f.Nodes[0], "guides/results": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/scripts": f.Nodes[0], "reference/stdio": f.Nodes[0], "guides/recipes-schedules": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/pools": f.Nodes[0], "guides/farm": f.Nodes[0]} {
 		t.Run(page, func(t *testing.T) {
+			f := f
+			if page == "guides/farm" { // its drain must not wait for the jobs of other pages
+				f = start(t, farm.Options{})
+				at = f.Nodes[0]
+			}
 			sh := newUser(t, f).shell(at).script("exec sh")
 			if at != nil {
 				sh.Env = append(sh.Env, "LOCKERD_CLIENT_CONFIG="+defaults)
 			}
+			if page == "guides/farm" { // only the true user can change a reservation without its ticket
+				sh.Env = append(sh.Env, "USER=")
+			}
+			saveMakefile(t, "../docs/"+page+".md", sh.Dir)
 			in, err := sh.StdinPipe()
 			must(t, err)
 			sh.start()
@@ -58,6 +68,18 @@ func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 			must(t, sh.Wait())
 		})
 	}
+}
+
+// saveMakefile writes the Makefile of a page into a directory, if the page has one.
+func saveMakefile(t *testing.T, page, dir string) {
+	m := regexp.MustCompile("(?s)\n```make\n(.*?\n)```").FindSubmatch(must1(os.ReadFile(page))(t))
+	if m == nil {
+		return
+	}
+	if _, err := exec.LookPath("make"); err != nil {
+		t.Skip("needs make")
+	}
+	must(t, os.WriteFile(filepath.Join(dir, "Makefile"), m[1], 0o644))
 }
 
 // example is a command, and a regular expression for its output.
