@@ -14,7 +14,7 @@ import (
 const forgottenEvery = 500 * time.Millisecond
 
 // Forget ends the holds and waiters of a host that is down, and returns them. It refuses a host that
-// still answers. It is for administrators. Without r.Now, it waits until the host's jobs with a failover
+// still answers. It is for operators. Without r.Now, it waits until the host's jobs with a failover
 // time must have paused, which may take longer than Options.Timeout.
 func (c *Client) Forget(ctx context.Context, r api.ForgetRequest) (api.Locks, error) {
 	ended, err := c.BeginForget(ctx, r)

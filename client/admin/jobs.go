@@ -45,7 +45,7 @@ func (c *Client) JobOutput(ctx context.Context, lock, job string) (api.Output, e
 }
 
 // Output returns the end of the output of a run with lockersh --log. The fence 0 means the run that ended
-// last, or a running one if none has ended. It is for the run's user, and for administrators.
+// last, or a running one if none has ended. It is for the run's user, and for operators.
 func (c *Client) Output(ctx context.Context, lock string, fence uint64) (api.Output, error) {
 	return call[api.Output](ctx, c, get("/v1/output", "lock", lock, "fence", strconv.FormatUint(fence, 10)))
 }
