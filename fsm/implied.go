@@ -57,6 +57,7 @@ func (m *View) asPartOf(a schema.Acquire, h *schema.Hold, names []string) (_ sch
 	if a.Notice == 0 { // such a part cannot fail over
 		a.Failover = 0
 	}
+	a.Awaited = true // the step may outlive its guest, and has not agreed to lose its lock with it
 	a.Locks, a.Terms, a.Yield, a.Age = names, &t, schema.Yield{}, 0
 	return a, a.Validate() == nil
 }

@@ -65,6 +65,7 @@ func (t *twin) implyPart(a schema.Acquire) (_ schema.Acquire, isImplied bool) {
 			part.Mode, part.Choice, terms.Take = schema.Exclusive, schema.Any, uint32(needed)
 		}
 		part.Locks, part.Terms, part.Yield, part.Age, part.Failover = names, &terms, schema.Yield{}, 0, a.Failover*min(1, a.Notice)
+		part.Awaited = true
 		canBeDivided := h.ShowsTicket() && h.Notice != 0 && h.ID != schema.RequestID{}
 		if canBeDivided && len(names) >= needed && part.Validate() == nil {
 			return part, true
