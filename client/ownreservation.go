@@ -29,11 +29,12 @@ func (l *Locker) UnreserveOwn(ctx context.Context) (ending bool, err error) {
 
 // changeOwn first asks for the reservation's fence, so that a retry cannot change the user's next reservation.
 func (l *Locker) changeOwn(ctx context.Context, verb transport.Verb) (transport.Status, error) {
-	found, err := l.askReservation(ctx, l.newRequest(transport.VerbReserve))
+	q := l.newRequest(transport.VerbReserve)
+	q.Login = l.opts.login()
+	found, err := l.askReservation(ctx, q)
 	if err != nil {
 		return found, err
 	}
-	q := l.newRequest(verb)
-	q.Fence = found.Fence
+	q.Verb, q.Fence = verb, found.Fence
 	return l.askReservation(ctx, q)
 }
