@@ -207,6 +207,32 @@ class Order(Case):
         with tuned(_WINDOW=2):
             self.assertEqual(asyncio.run(calls()), [4, 5, 0, 1, 2, 3])
 
+    def test_tasks_that_share_a_lock_do_not_look_at_each_other(self) -> None:
+        looks = [0]
+
+        def counted(kind: Any) -> Any:
+            is_open = kind.is_open
+
+            def look(self: Any) -> Any:
+                looks[0] += 1
+                return is_open(self)
+
+            return mock.patch.object(kind, "is_open", look)
+
+        async def burst(calls: int) -> float:
+            lock, notes, looks[0] = Lock(self.name), [], 0
+
+            async def call(number: int) -> None:
+                async with lock:
+                    notes.append((number, lock.fence is not None))
+
+            await asyncio.gather(*map(call, range(calls)))
+            self.assertEqual(notes, [(number, True) for number in range(calls)])
+            return looks[0] / calls
+
+        with counted(private("_Use")), counted(private("_Block")):
+            self.assertLess(asyncio.run(burst(200)), 2 * asyncio.run(burst(10)))
+
     def test_timeouts_pass_under_a_frozen_clock(self) -> None:
         async def calls() -> None:
             async with Lock(self.name) as lock:
