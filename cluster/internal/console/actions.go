@@ -162,21 +162,20 @@ var commandsWithButtons = []struct {
 	{regexp.MustCompile(`run lockctl forget ` + shellArgument), "press Forget on the page of hosts"},
 }
 
-// withButtons rewords advice for a viewer who has the buttons.
-func withButtons(advice string) string {
+// withButtons rewords advice so that it names buttons. A viewer who lacks them is sent to an operator.
+func withButtons(advice string, hasButtons bool) string {
+	who := "ask an operator to "
+	if hasButtons {
+		who = ""
+	}
 	for _, c := range commandsWithButtons {
-		advice = c.command.ReplaceAllLiteralString(advice, c.button)
+		advice = c.command.ReplaceAllLiteralString(advice, who+c.button)
 	}
 	return advice
 }
 
-// Advice rewords advice about the cluster, if the viewer has the buttons of an operator.
-func (p *page) Advice(text string) string {
-	if p.Rights.Operates {
-		return withButtons(text)
-	}
-	return text
-}
+// Advice rewords advice about the cluster.
+func (p *page) Advice(text string) string { return withButtons(text, p.Rights.Operates) }
 
 // IsReadOnly reports whether no page has a button for the viewer.
 func (p *page) IsReadOnly() bool {

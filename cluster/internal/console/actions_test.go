@@ -62,7 +62,8 @@ func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
 	s.check("/console/lock?name=a", operator, "at most 16s left")
 	s.Advance(17 * time.Second)
 	s.check(outcome, operator, "stuck", "a is still held: end pid 7 on w1, or press Break now")
-	s.check("/console/lock?name=a", operator, "press Break now, and", "!--now")
+	s.check("/console/lock?name=a", operator, "press Break now, and", "!--now", "!ask an operator")
+	s.check("/console/lock?name=a", s.Token(keys.Reader), "ask an operator to press Break now, and", "!--now")
 	s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(137)})
 	s.check(outcome, operator, "done", "a is free; its job has ended")
 

@@ -15,6 +15,7 @@
 //   - Only an administrator sees the arguments of a command. Only a run's user and administrators see its output.
 //   - Users' text reaches a page only through html/template, on this node or on the leader.
 //   - Every list on a page, and the memory for history, has a fixed limit.
+//   - A list scans a shared snapshot for the rows of one page, and describes only those.
 //   - A page waits only a limited time for the leader. Then it shows what this node knows.
 package console
 
@@ -59,7 +60,6 @@ type Node interface {
 	// as much as a snapshot.
 	Report(ctx context.Context, digest bool) (api.Status, error)
 	Members(ctx context.Context) ([]api.Member, error)
-	Table(ctx context.Context, stale bool) (schema.Table, error)
 	// ViewTable calls f with the table of a server, which must wait meanwhile.
 	ViewTable(ctx context.Context, stale bool, f func(m *fsm.View, now schema.Millis)) error
 	Why(ctx context.Context, lock, asker string) (api.Why, error)
@@ -132,7 +132,7 @@ var kinds = map[string]kind{
 	"pools":    {"/console/pools", "", true, (*Console).poolList},
 	"hosts":    {"/console/hosts", "", true, func(_ *Console, ctx context.Context, p *page) any { return hostList(ctx, p) }},
 	"host":     {"/console/host", "name", true, (*Console).host},
-	"graph":    {"/console/graph", "", true, func(_ *Console, _ context.Context, p *page) any { return graphOf(p.table) }},
+	"graph":    {"/console/graph", "", true, func(_ *Console, _ context.Context, p *page) any { return graphOf(p.contended()) }},
 }
 
 // Register adds the routes: / and those under /console/.
@@ -175,7 +175,7 @@ type page struct {
 	zone    *time.Location
 	state   *state
 	sight   access.Sight
-	table   schema.Table // only what Who may list
+	table   schema.Table // only what Who may list; in no order: see part
 }
 
 // newPage returns a page with the parameters of a request.

@@ -95,8 +95,8 @@ func (c *Console) host(ctx context.Context, p *page) any {
 	}
 	b := hostPage{Boots: paged(p, "hosts", groups, maxRows, p.hostRows())}
 	b.Holders, b.Waiters = p.sorted(
-		keep(p.table.Holds, func(h *schema.Hold) bool { return here[h.Process.Origin()] }),
-		keep(p.table.Waits, func(w *schema.Wait) bool { return here[w.Request.Process.Origin()] }))
+		func(h *schema.Hold) bool { return here[h.Process.Origin()] },
+		func(w *schema.Wait) bool { return here[w.Request.Process.Origin()] })
 	c.commands.fill(ctx, c.node, slices.Concat(b.Holders.Rows, b.Waiters.Rows), p.Who.IsAdmin())
 	return b
 }

@@ -169,10 +169,32 @@ func (c *Console) findJobs(ctx context.Context, p *page, position string, q hist
 	return rows
 }
 
-// openFailures returns the jobs for the first page.
+// openFailures returns the jobs for the first page. If the banner has all their names, it reads only the locks of its rows.
 func (c *Console) openFailures(ctx context.Context, p *page) some[jobRow] {
-	list, _ := c.jobs(ctx, p, history.JobQuery{Prefix: true, Failed: true}, jobPages)
-	return describe(keep(list, api.Job.NeedsAttention), topFailures, p.job)
+	if s := p.state; s.status.LeaderID == "" || s.troubleErr != nil || s.trouble.Next != "" {
+		list, _ := c.jobs(ctx, p, history.JobQuery{Prefix: true, Failed: true}, jobPages)
+		return describe(keep(list, api.Job.NeedsAttention), topFailures, p.job)
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
+	defer cancel()
+	bad := p.troubledJobs()
+	explain.SortJobs(bad)
+	shown := first(bad, topFailures)
+	var list []api.Job
+	for _, j := range shown.Rows { // the banner has not waited for the latest runs
+		own, _ := c.jobs(ctx, p, history.JobQuery{Lock: []byte(transport.FromUTF8(j.Lock)), Failed: true}, 1)
+		list = append(list, own...)
+	}
+	rows := describe(keep(list, api.Job.NeedsAttention), topFailures, p.job)
+	rows.More = shown.More
+	return rows
+}
+
+// troubledJobs returns the jobs of the banner that the viewer may see.
+func (p *page) troubledJobs() []api.Job {
+	return keep(p.state.trouble.Jobs, func(j api.Job) bool {
+		return j.NeedsAttention() && p.sight.Sees([]string{transport.FromUTF8(j.Lock)})
+	})
 }
 
 // readTrouble reads the jobs that need attention, for the banner.
@@ -190,10 +212,7 @@ func (c *Console) withJobs(v verdict, p *page) verdict {
 	if v.Red {
 		return v
 	}
-	all := p.state.trouble
-	bad := keep(all.Jobs, func(j api.Job) bool {
-		return j.NeedsAttention() && p.sight.Sees([]string{transport.FromUTF8(j.Lock)})
-	})
+	all, bad := p.state.trouble, p.troubledJobs()
 	var text string
 	switch {
 	case p.state.troubleErr != nil:

@@ -39,16 +39,13 @@ func zoneNamed(name string, otherwise *time.Location) *time.Location {
 	return otherwise
 }
 
-// sorted puts holds and waiters in the order that the viewer has chosen, and returns one page of each.
-func (p *page) sorted(holds []*schema.Hold, waits []*schema.Wait) (holders, waiters some[*party]) {
+// sorted puts the matching holds and waiters in the order that the viewer has chosen, and returns one page of each.
+func (p *page) sorted(hasHold func(*schema.Hold) bool, hasWait func(*schema.Wait) bool) (holders, waiters some[*party]) {
 	var by string
 	if p.Kind == "lock" {
 		by, p.Sorts = p.choose("sort", "oldest", "oldest", "newest", "user", "host")
 	} else {
 		by, p.Sorts = p.choose("sort", "lock", "lock", "oldest", "newest", "user", "host")
-	}
-	if len(holds) < 2 && len(waits) < 2 {
-		p.Sorts = nil
 	}
 	compare := func(a, b sortKey) int {
 		switch by {
@@ -63,8 +60,15 @@ func (p *page) sorted(holds []*schema.Hold, waits []*schema.Wait) (holders, wait
 		}
 		return cmp.Compare(a.lock, b.lock)
 	}
-	holders = sortedPage(p, "holds", holds, func(a, b *schema.Hold) int { return compare(holdKey(a), holdKey(b)) }, p.holder)
-	waiters = sortedPage(p, "waiters", waits, func(a, b *schema.Wait) int { return compare(waitKey(a), waitKey(b)) }, p.waiter)
+	holders = sortedPage(p, "holds", matching(p.table.Holds, hasHold), maxRows, func(a, b *schema.Hold) int {
+		return cmp.Or(compare(holdKey(a), holdKey(b)), schema.HoldsByName(a, b))
+	}, p.holder)
+	waiters = sortedPage(p, "waiters", matching(p.table.Waits, hasWait), maxRows, func(a, b *schema.Wait) int {
+		return cmp.Or(compare(waitKey(a), waitKey(b)), schema.WaitsByRank(a, b))
+	}, p.waiter)
+	if holders.Skipped+len(holders.Rows) < 2 && waiters.Skipped+len(waiters.Rows) < 2 {
+		p.Sorts = nil
+	}
 	return holders, waiters
 }
 
@@ -79,14 +83,4 @@ func holdKey(h *schema.Hold) sortKey {
 
 func waitKey(w *schema.Wait) sortKey {
 	return sortKey{w.Request.Locks[0], w.Request.UserName(), w.Request.Process.Host, w.Since}
-}
-
-// top returns the first n elements that a stable sort would give, without sorting the whole list.
-func top[T any](list []T, n int, compare func(a, b T) int) (head []T) {
-	for _, v := range list {
-		if i, _ := slices.BinarySearchFunc(head, v, func(a, b T) int { return cmp.Or(compare(a, b), -1) }); i < n {
-			head = slices.Insert(head[:min(len(head), n-1)], i, v)
-		}
-	}
-	return head
 }

@@ -128,7 +128,7 @@ func stillHeld(name string, h api.Hold) outcome {
 	case e.Awaits == api.AwaitsGuests:
 		return outcomeOf(underWay, "%s is still held, until the jobs inside that hold have ended.", name)
 	case explain.Silent(h), explain.AwaitsWrites(h), h.Stranded:
-		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h)))
+		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h), true))
 	case !e.Late && left > 0:
 		return outcomeOf(underWay, "%s is still held: its job has at most %v to end.", name, span(left))
 	case h.PID == 0:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -71,18 +72,17 @@ type waitRow struct {
 
 func (c *Console) overview(ctx context.Context, p *page) any {
 	var holders []*party
-	counted := p.table
-	counted.Waits = p.table.CountedWaits()
+	counted := p.table.CountedWaits()
 	b := overviewPage{
-		Standbys: len(p.table.Waits) - len(counted.Waits),
-		Waits: paged(p, "queues", queuesOf(counted), topWaits, func(q *queue) waitRow {
+		Standbys: len(p.table.Waits) - len(counted),
+		Waits: p.longestQueues(counted, func(q *queue) waitRow {
 			r := waitRow{Lock: q.name, Waiters: len(q.waits), Next: p.waiter(q.waits[0]), Holders: describe(q.holds, topHolders, p.holder), Blocked: p.blocked(q.name)}
 			r.Longest, holders = span(p.table.Age(q.since)), append(holders, r.Holders.Rows...)
 			return r
 		}),
 		Orders: describe(p.state.orders, schema.MaxOpenOrders, p.order).Rows,
 		Nodes:  paged(p, "nodes", nodesOf(p.state), topNodes, itself),
-		Holds:  describe(top(p.table.Holds, topHolds, func(a, b *schema.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
+		Holds:  describe(top(slices.Values(p.table.Holds), topHolds, func(a, b *schema.Hold) int { return cmp.Compare(b.Fence, a.Fence) }), topHolds, p.holder),
 	}
 	b.Failures = c.openFailures(ctx, p)
 	b.Holds.More = len(p.table.Holds) - len(b.Holds.Rows)
@@ -97,6 +97,18 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 		b.Charts = c.totals.charts(time.Now())
 	}
 	return b
+}
+
+// longestQueues returns one page of the queues that these waiters form, the longest wait first.
+func (p *page) longestQueues(waits []*schema.Wait, convert func(*queue) waitRow) some[waitRow] {
+	since := longestWaits(waits)
+	longerFirst := func(a, b string) int { return cmp.Or(cmp.Compare(since[a], since[b]), cmp.Compare(a, b)) }
+	names := sortedPage(p, "queues", maps.Keys(since), topWaits, longerFirst, itself)
+	isShown := func(lock string) bool { return slices.Contains(names.Rows, lock) }
+	waits = keep(waits, func(w *schema.Wait) bool { return slices.ContainsFunc(w.Request.Locks, isShown) })
+	queues := keep(queuesOf(p.part(holdsOn(p.table, isShown), waits)), func(q *queue) bool { return isShown(q.name) })
+	slices.SortFunc(queues, func(a, b *queue) int { return longerFirst(a.name, b.name) })
+	return some[waitRow]{Rows: describe(queues, topWaits, convert).Rows, More: names.More, Skipped: names.Skipped, Pager: names.Pager}
 }
 
 type orderRow struct {

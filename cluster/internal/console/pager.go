@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
@@ -69,13 +70,23 @@ func paged[A, B any](p *page, position string, list []A, size int, convert func(
 	return rows
 }
 
-// sortedPage is like paged, for a list that is not sorted yet. The first page sorts only its own rows.
-func sortedPage[A, B any](p *page, position string, list []A, compare func(a, b A) int, convert func(A) B) some[B] {
-	if p.start(position, len(list), maxRows) > 0 {
-		return paged(p, position, slices.SortedStableFunc(slices.Values(list), compare), maxRows, convert)
+// sortedPage is like paged, for elements in no order. It sorts only the rows between the page and the nearer end of the list.
+// compare must find no two elements equal, or a row could be on two pages.
+func sortedPage[A, B any](p *page, position string, all iter.Seq[A], size int, compare func(a, b A) int, convert func(A) B) some[B] {
+	total := 0
+	for range all {
+		total++
 	}
-	rows := describe(top(list, maxRows, compare), maxRows, convert)
-	rows.Pager = p.pager(position, len(list), maxRows)
+	from := p.start(position, total, size)
+	var list []A // begins at from
+	if from <= total/2 {
+		list = top(all, from+size, compare)[from:]
+	} else {
+		list = top(all, total-from, func(a, b A) int { return compare(b, a) })
+		slices.Reverse(list)
+	}
+	rows := describe(list, size, convert)
+	rows.More, rows.Skipped, rows.Pager = total-from-len(rows.Rows), from, p.pager(position, total, size)
 	return rows
 }
 

@@ -72,21 +72,22 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	whys := c.whyOfPools(ctx, p, shown)
 	for i, name := range shown {
 		pool := pools[name]
-		unusable := pool.Used + pool.Elsewhere + view.IdleStopped(p.table.Pauses, name, pool.Count, p.state.table.Holds)
+		own, holds := p.partOn(isLock(name)), holdsOn(p.state.table, isLock(name)) // hidden holds take room too
+		slices.SortFunc(holds, schema.HoldsByName)
+		unusable := pool.Used + pool.Elsewhere + view.IdleStopped(p.table.Pauses, name, pool.Count, holds)
 		card := &poolCard{Pool: pool, Name: name, Blocked: p.blocked(name), Free: pool.Count - min(unusable, pool.Count), Usage: usage[name]}
 		card.stops = p.table.Pauses.OfSlots(name)
-		card.Tiles = paged(p, "slots", card.divide(p.state.table.Holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
-		waits := p.waitsFor(name)
-		card.Queue, card.Reasons = paged(p, "waiters", waits, waiters, p.waiter), p.queueReasons(waits, whys[i])
-		card.Users = paged(p, "users", view.PoolUsers(p.table, name), waiters, itself)
+		card.Tiles = paged(p, "slots", card.divide(holds, tiles), tiles, func(s slotRun) tile { return c.tile(p, card, s) })
+		card.Queue, card.Reasons = paged(p, "waiters", own.Waits, waiters, p.waiter), p.queueReasons(own.Waits, whys[i])
+		card.Users = paged(p, "users", view.PoolUsers(own, name), waiters, itself)
 		if len(shown) > 1 { // the card links to the pool's own page instead
 			card.Tiles.Pager, card.Queue.Pager, card.Users.Pager = nil, nil, nil
 		}
 		b.Pools = append(b.Pools, card)
 	}
-	b.Reservations = paged(p, "holds", keep(p.table.Holds, func(h *schema.Hold) bool {
+	b.Reservations = sortedPage(p, "holds", matching(p.table.Holds, func(h *schema.Hold) bool {
 		return h.IsReservation() && slices.ContainsFunc(h.Locks, func(name string) bool { return chosen(name) && pools[name] == api.Pool{} })
-	}), maxRows, p.holder)
+	}), maxRows, schema.HoldsByName, p.holder)
 	return b
 }
 
@@ -108,12 +109,6 @@ func busierFirst(a, b api.Pool) int {
 // knownPools returns the pools of the table, and the idle ones whose count only last week's jobs have given.
 func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 	pools := maps.Clone(p.allPools())
-	decided := make(map[string]bool) // the latest hold says whether a lock is a pool
-	for _, h := range p.state.table.Holds {
-		for _, name := range h.Locks {
-			decided[name] = true
-		}
-	}
 	past, ok := c.past(ctx, p, history.Query{Prefix: true, Distinct: true}, period{length: 7 * day})
 	records := past.records
 	if ok && !past.Done { // other names have filled the answer
@@ -123,6 +118,7 @@ func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 	if ok && !past.Done {
 		p.Notes = append(p.Notes, "Last week's history is too long to read, so an idle pool may be missing. A pool with a stored count is always listed: see lockctl slots.")
 	}
+	decided := p.state.heldAmong(records) // the latest hold says whether a lock is a pool
 	for _, r := range records {
 		for _, name := range r.Locks {
 			if !decided[name] && !pools[name].Stored && r.ShowsPool() {
@@ -134,6 +130,24 @@ func (c *Console) knownPools(ctx context.Context, p *page) map[string]api.Pool {
 		}
 	}
 	return pools
+}
+
+// heldAmong says for each lock of the records whether it is held now.
+func (st *state) heldAmong(records []history.Record) map[string]bool {
+	held := make(map[string]bool)
+	for _, r := range records {
+		for _, name := range r.Locks {
+			held[name] = false
+		}
+	}
+	for _, h := range st.table.Holds {
+		for _, name := range h.Locks {
+			if _, ok := held[name]; ok {
+				held[name] = true
+			}
+		}
+	}
+	return held
 }
 
 // slotRun is a range of slots with the same holder, or without one.

@@ -25,6 +25,7 @@ func (c *Console) addReasons(ctx context.Context, p *page) {
 	for _, r := range p.waiters {
 		shown.Waits = append(shown.Waits, r.wait)
 	}
+	shown.Away = p.part(nil, slices.Clone(shown.Waits)).Away
 	list := view.Locks(shown, "").Waiters
 	view.AddDelays(list, func(f func(*fsm.View)) {
 		// The read of the page's table has brought this copy up to date.

@@ -289,6 +289,64 @@ func TestCostOfAPageDoesNotGrowWithTheTable(t *testing.T) {
 	}
 }
 
+// A page may keep a pointer to each claim, and the name of each queue. A described row takes about 10,000 bytes.
+// The test is not parallel, because it counts the allocations of the process.
+func TestAListDescribesOnlyItsPage(t *testing.T) {
+	n := consoletest.New(t, access.Rule{Prefix: "secret/", List: []string{}})
+	s := site{n, t, n.Server()}
+	s.web.Start()
+	grow := func(from, to int) {
+		for i := from; i < to; i++ {
+			s.Take(fmt.Sprint("w1_", i, "_ann"), "w1", int32(i+1), fmt.Sprint("lock", i))
+			if i < 100 || i%10 == 0 {
+				s.Take(fmt.Sprint("w1_", i, "_bob"), "w1", int32(i+1), fmt.Sprint("lock", i))
+			}
+		}
+	}
+	measure := func() map[string]int {
+		costs := make(map[string]int)
+		for _, path := range []string{
+			"/", "/?queues=30", "/console/search?sort=user&holds=50", "/console/hosts", "/console/host?name=w1",
+			"/console/host?name=w1&holds=99999", "/console/pools", "/console/graph",
+		} {
+			s.get(path, "") // the index of jobs catches up
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			s.get(path, "")
+			runtime.ReadMemStats(&after)
+			costs[path] = int(after.TotalAlloc - before.TotalAlloc)
+		}
+		return costs
+	}
+	const few, many, mostPerLock = 500, 5500, 120
+	grow(0, few)
+	small := measure()
+	grow(few, many)
+	for path, large := range measure() {
+		if perLock := (large - small[path]) / (many - few); perLock > mostPerLock {
+			t.Errorf("%s allocates %d bytes for each further lock, want at most %d", path, perLock, mostPerLock)
+		}
+	}
+}
+
+func TestEveryVisibleHoldAndQueueIsOnOnePage(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "secret/", List: []string{}})
+	for i := range 230 {
+		for _, lock := range []string{fmt.Sprint("open/", i), fmt.Sprint("secret/", i)} {
+			s.Take("ann", "w1", 1, lock)
+			if i < 40 {
+				s.Take("bob", "w2", 2, lock)
+			}
+		}
+	}
+	for _, path := range []string{"/console/host?name=w1", "/console/host?name=w1&sort=user"} { // all rows have the same user
+		s.checkRows(path, `title="\w+/\d+"`, 230)
+	}
+	s.checkRows("/", `title="\w+/\d+">[^<]*</a></td>\s*<td class="n" data-label="Longest wait"`, 40)
+	s.check("/", "", "1 to 15 of 40", "And 220 more", "!secret")
+	s.check("/console/search", "", `class="tag dim">230<`, "1 to 50 of 230", "!secret")
+}
+
 func TestAStopThatSparesAStepIsNotItsReason(t *testing.T) {
 	s := serve(t)
 	s.Take("other", "w2", 1, "lic")

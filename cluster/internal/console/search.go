@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"iter"
 	"maps"
 	"slices"
 	"strconv"
@@ -44,40 +45,47 @@ func (c *Console) search(ctx context.Context, p *page) any {
 	isRow := func(user string, proc schema.Process) bool { // such as "ann on w1"
 		return strings.Contains(text, " ") && has(rowName(user, proc))
 	}
-	listed := make(map[string]bool)
-	matches := func(locks []string, owner, user, job string, proc schema.Process) (found bool) {
+	begins := func(name string) bool { return strings.HasPrefix(name, prefix) }
+	matches := func(locks []string, owner, user, job string, proc schema.Process) bool {
 		hasPID := pid != 0 && int64(proc.PID) == pid
-		if !hasPID && !slices.ContainsFunc(locks, has) && !slices.ContainsFunc([]string{owner, user, job, proc.Host}, has) && !isRow(user, proc) {
-			return false
-		}
-		for _, name := range locks {
-			if strings.HasPrefix(name, prefix) {
-				listed[name], found = true, true
-			}
-		}
-		return found
+		hasText := hasPID || slices.ContainsFunc(locks, has) || slices.ContainsFunc([]string{owner, user, job, proc.Host}, has) || isRow(user, proc)
+		return hasText && slices.ContainsFunc(locks, begins)
+	}
+	hasHold := func(h *schema.Hold) bool { return matches(h.Locks, h.Owner, h.UserName(), h.Call.Name, h.Process) }
+	hasWait := func(w *schema.Wait) bool {
+		return matches(w.Request.Locks, w.Request.Owner, w.Request.UserName(), w.Request.Call.Name, w.Request.Process)
 	}
 	b := searchPage{Path: p.path(prefix)}
-	b.Holders, b.Waiters = p.sorted(
-		keep(p.table.Holds, func(h *schema.Hold) bool { return matches(h.Locks, h.Owner, h.UserName(), h.Call.Name, h.Process) }),
-		keep(p.table.Waits, func(w *schema.Wait) bool {
-			return matches(w.Request.Locks, w.Request.Owner, w.Request.UserName(), w.Request.Call.Name, w.Request.Process)
-		}))
+	b.Holders, b.Waiters = p.sorted(hasHold, hasWait)
 
-	var free []string
+	free := make(map[string]bool)
 	past, ok := c.past(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Text: []byte(p.Query), Distinct: true}, period{})
 	if ok && !past.Done {
 		p.noteOnce("The history has more locks than this page can list. A longer text or a prefix finds the older ones.")
 	}
 	for _, r := range past.records {
 		for _, name := range r.Locks {
-			if !listed[name] && strings.HasPrefix(name, prefix) && has(name) {
-				listed[name], free = true, append(free, name)
+			if begins(name) && has(name) {
+				free[name] = true
 			}
 		}
 	}
-	slices.Sort(free)
-	b.Past, b.Groups = paged(p, "names", free, maxRows, itself), p.groups(prefix, listed)
+	counts := make(map[string]int)
+	count := func(name string) { // under the next longer prefix
+		if i := strings.IndexAny(name[len(prefix):], separators); i >= 0 {
+			counts[name[:len(prefix)+i+1]]++
+		}
+	}
+	eachLock(matching(p.table.Holds, hasHold), matching(p.table.Waits, hasWait), func(name string) {
+		if begins(name) {
+			delete(free, name)
+			count(name)
+		}
+	})
+	for name := range free {
+		count(name)
+	}
+	b.Past, b.Groups = sortedPage(p, "names", maps.Keys(free), maxRows, strings.Compare, itself), p.groups(counts)
 	if text != "" {
 		b.Jobs = c.findJobs(ctx, p, "named", history.JobQuery{Lock: []byte(prefix), Named: true, Part: []byte(p.Query)})
 		b.Records, _ = c.records(ctx, p, history.Query{Lock: []byte(prefix), Prefix: true, Text: []byte(p.Query)}, period{})
@@ -103,14 +111,35 @@ func (p *page) path(prefix string) (links []option) {
 	return slices.Insert(links, 0, option{Label: "all", URL: p.with("prefix", "")})
 }
 
-// groups returns the next longer prefixes of names that all begin with prefix.
-func (p *page) groups(prefix string, names map[string]bool) some[group] {
-	counts := make(map[string]int)
-	for name := range names {
-		if i := strings.IndexAny(name[len(prefix):], separators); i >= 0 {
-			counts[name[:len(prefix)+i+1]]++
+// eachLock calls f once for each lock of the claims. It remembers only the locks that can have several claims.
+func eachLock(holds iter.Seq[*schema.Hold], waits iter.Seq[*schema.Wait], f func(name string)) {
+	several := make(map[string]bool)
+	for w := range waits {
+		for _, name := range w.Request.Locks {
+			several[name] = true
 		}
 	}
+	for h := range holds {
+		for _, name := range h.Locks {
+			if h.Under() != 0 || h.ShareOf(name).Mode != schema.Exclusive {
+				several[name] = true
+			}
+		}
+	}
+	for h := range holds {
+		for _, name := range h.Locks {
+			if !several[name] {
+				f(name)
+			}
+		}
+	}
+	for name := range several {
+		f(name)
+	}
+}
+
+// groups returns the prefixes that several locks share.
+func (p *page) groups(counts map[string]int) some[group] {
 	maps.DeleteFunc(counts, func(_ string, n int) bool { return n < 2 })
 	return paged(p, "groups", slices.Sorted(maps.Keys(counts)), maxGroups, func(s string) group { return group{s, p.with("prefix", s), counts[s]} })
 }

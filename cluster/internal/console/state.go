@@ -7,19 +7,18 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
 const (
-	// maxTable is the largest number of holds and waiters for which the console reads the table.
-	maxTable = 100_000
-
 	// After each read of the node's state, the console rests three times as long as the read took,
-	// but within these limits. Otherwise many open pages could keep the node busy copying the
-	// table.
+	// and restPerClaim for the scans of its pages, but within these limits. Otherwise many open pages
+	// could keep the node busy.
 	minRest, maxRest = 50 * time.Millisecond, time.Second
+	restPerClaim     = 2 * time.Microsecond
 )
 
 // state is what the node knew at one moment. Pages share it, and never change it.
@@ -27,7 +26,8 @@ type state struct {
 	status   api.Status
 	members  []api.Member
 	orders   []api.OrderInfo
-	table    schema.Table
+	table    schema.Table // its claims are in no order
+	outline  *fsm.Outline
 	hasTable bool
 	notes    []string
 
@@ -66,10 +66,12 @@ func (s *states) get(ctx context.Context) (*state, error) {
 	}
 	began := time.Now()
 	st, err := s.read(context.WithoutCancel(ctx)) // other pages use the result too
-	s.next = time.Now().Add(min(max(3*time.Since(began), minRest), maxRest))
+	rest := 3 * time.Since(began)
 	if err == nil {
 		s.last, s.began = st, began
+		rest += restPerClaim * time.Duration(len(st.table.Holds)+len(st.table.Waits))
 	}
+	s.next = time.Now().Add(min(max(rest, minRest), maxRest))
 	return st, err
 }
 
@@ -86,7 +88,7 @@ func (s *states) read(ctx context.Context) (*state, error) {
 	if status.Counts == nil {
 		s.delegateTable(st)
 	} else if s.withTable {
-		s.readWholeTable(ctx, st)
+		st.readTable(ctx, s.snapshot)
 	}
 	s.readTrouble(ctx, st)
 	switch c := status.Counts; {
@@ -101,15 +103,11 @@ func (s *states) read(ctx context.Context) (*state, error) {
 	return st, nil
 }
 
-func (s *states) readWholeTable(ctx context.Context, st *state) {
-	if n := st.status.Counts.Holds + st.status.Counts.Waits; n > maxTable {
-		st.note("The table has %d holds and waiters, and the console reads at most %d. Use lockctl locks.", n, maxTable)
-		return
-	}
-	st.readTable(ctx, s.node.Table)
+func (s *states) snapshot(ctx context.Context, stale bool) (question.Answer, error) {
+	return s.node.Inquire(ctx, question.Question{Topic: question.Unsorted, Stale: stale})
 }
 
-// stateFor returns a state with as much of the table as a page needs. Only the pages that sum up or search all locks read all of it.
+// stateFor returns a state with as much of the table as a page needs. Only the pages that sum up or search all locks get all of it.
 func (c *Console) stateFor(ctx context.Context, p *page) (*state, error) {
 	if kinds[p.Kind].showsTable && p.Kind != "lock" {
 		return c.states.get(ctx)
@@ -120,19 +118,23 @@ func (c *Console) stateFor(ctx context.Context, p *page) (*state, error) {
 	}
 	st := *shared
 	st.notes = slices.Clone(st.notes)
-	st.readTable(ctx, func(ctx context.Context, stale bool) (schema.Table, error) { return c.tableOfLock(ctx, p.Query, stale) })
+	st.readTable(ctx, func(ctx context.Context, stale bool) (question.Answer, error) {
+		return c.tableOfLock(ctx, p.Query, stale)
+	})
 	return &st, nil
 }
 
 // tableOfLock returns a table with only the holds and waiters of one lock.
-func (c *Console) tableOfLock(ctx context.Context, name string, stale bool) (schema.Table, error) {
-	var finish func() schema.Table
+func (c *Console) tableOfLock(ctx context.Context, name string, stale bool) (question.Answer, error) {
+	var finish func() question.Answer
 	err := c.node.ViewTable(ctx, stale, func(m *fsm.View, now schema.Millis) {
 		outline, holds, waits := m.Outline(), m.Holders(name), slices.Collect(m.Queue(name))
-		finish = func() schema.Table { return outline.Table(now, holds, waits) }
+		finish = func() question.Answer {
+			return question.Answer{Table: outline.Table(now, holds, waits), Outline: outline}
+		}
 	})
 	if err != nil {
-		return schema.Table{}, err
+		return question.Answer{}, err
 	}
 	return finish(), nil
 }
@@ -140,19 +142,19 @@ func (c *Console) tableOfLock(ctx context.Context, name string, stale bool) (sch
 // readTable prefers a linearizable read, because it returns the leader's current time, which
 // the pages need for durations. The fallback is the server's own copy, whose time advances only
 // when a log entry is applied.
-func (st *state) readTable(ctx context.Context, read func(ctx context.Context, stale bool) (schema.Table, error)) {
+func (st *state) readTable(ctx context.Context, read func(ctx context.Context, stale bool) (question.Answer, error)) {
 	if st.status.LeaderID != "" {
-		if t, err := ask(ctx, read, false); err == nil {
-			st.table, st.hasTable = t, true
+		if a, err := ask(ctx, read, false); err == nil {
+			st.table, st.outline, st.hasTable = a.Table, a.Outline, true
 			return
 		}
 	}
-	t, err := ask(ctx, read, true)
+	a, err := ask(ctx, read, true)
 	if err != nil {
 		st.note("Cannot read the lock table: %v.", err)
 		return
 	}
-	st.table, st.hasTable = t, true
+	st.table, st.outline, st.hasTable = a.Table, a.Outline, true
 	st.note("No leader answers. The locks are from this server's own copy, which may be old. Durations are measured up to the last change of that copy.")
 }
 
@@ -171,7 +173,7 @@ func (st *state) note(format string, args ...any) {
 }
 
 // ask calls a method of the node, with clusterWait as its timeout. arg is the method's flag: digest
-// for Report, stale for Table, and all for Orders.
+// for Report, stale for a read of the table, and all for Orders.
 func ask[T any](ctx context.Context, method func(context.Context, bool) (T, error), arg bool) (T, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, clusterWait, fmt.Errorf("no answer within %v", clusterWait))
 	defer cancel()

@@ -39,6 +39,7 @@ const (
 	Queues    Topic = "queues"     // Prefix -> Queues
 	Hosts     Topic = "hosts"      // -> Hosts
 	TaskHolds Topic = "task-holds" // Task -> TaskHolds
+	Unsorted  Topic = "unsorted"   // -> Table, Outline. Only the server itself may ask.
 )
 
 // Question asks for a part of the table, or for sums. Its strings may have any bytes.
@@ -71,6 +72,11 @@ type Answer struct {
 	Queues    map[string]history.Present `json:",omitzero"` // see history.PresentIn
 	Hosts     []api.Host                 `json:",omitzero"`
 	TaskHolds []orders.TaskHold          `json:",omitzero"`
+
+	// Table points to the claims of a snapshot, in no order, and lacks Away. The caller selects the few claims that it
+	// will describe. Outline makes a complete table of those.
+	Table   schema.Table `json:"-"`
+	Outline *fsm.Outline `json:"-"`
 }
 
 // WithDelays completes the waiters in the answer to q. Only the table itself knows their delays, so this is a step of its
@@ -91,7 +97,7 @@ func Decode(b []byte) (q Question, err error) {
 	switch {
 	case err != nil:
 		return Question{}, err
-	case topics[q.Topic] == nil:
+	case topics[q.Topic] == nil, q.Topic == Unsorted:
 		return Question{}, errors.New("the topic of the question is unknown: upgrade the servers")
 	case len(q.Sight) > access.MaxRules || len(q.Names) > schema.MaxLocks || len(q.Slots) > schema.MaxTake:
 		return Question{}, errors.New("the question has too many lock rules, names or slots")

@@ -194,6 +194,7 @@ func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 	for seed := range uint64(4) {
 		m := newTable(t, seed)
 		whole := m.Snapshot().Table(now)
+		answered[Unsorted] = checkUnsorted(t, m, whole)
 		for _, q := range questions() {
 			for _, q.Sight = range sights {
 				want := fromWholeTable(whole, q)
@@ -215,6 +216,24 @@ func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 			t.Errorf("no question of the topic %s has found anything", topic)
 		}
 	}
+}
+
+// checkUnsorted checks the topic whose answer never leaves the server.
+func checkUnsorted(t *testing.T, m *table, whole schema.Table) (found bool) {
+	for _, sight := range sights {
+		q := Question{Topic: Unsorted, Sight: sight}
+		a := Read(&m.Machine.View, now, q).Answer()
+		got, want := a.Outline.Table(now, a.Table.Holds, a.Table.Waits), sight.Visible(whole)
+		if !slices.Equal(got.Holds, want.Holds) || !slices.Equal(got.Waits, want.Waits) {
+			t.Errorf("%s has other claims than the whole table", q.Encode())
+		}
+		_, err := Decode(q.Encode())
+		if err == nil {
+			t.Errorf("another node may ask %s", q.Encode())
+		}
+		found = found || len(got.Holds) > 0
+	}
+	return found
 }
 
 func (m *table) addStrangers(n int) {

@@ -20,7 +20,7 @@ var topics = map[Topic]func(*Reading) func() Answer{
 	Locks: (*Reading).locks, Waiters: (*Reading).waiters, Drained: (*Reading).drained,
 	Pauses: (*Reading).pauses, Stops: (*Reading).stops, Effect: (*Reading).effect,
 	Pools: (*Reading).pools, PoolUsers: (*Reading).poolUsers, Queues: (*Reading).queues,
-	Hosts: (*Reading).hosts, TaskHolds: (*Reading).taskHolds,
+	Hosts: (*Reading).hosts, TaskHolds: (*Reading).taskHolds, Unsorted: (*Reading).unsorted,
 }
 
 // list describes the claims of a part.
@@ -207,6 +207,11 @@ func (r *Reading) hosts() func() Answer {
 	}
 	tallies, table := r.m.Origins(), r.sums(part{has: everyClaim, origins: isSilent})
 	return func() Answer { return Answer{Hosts: hosts.List(table(), tallies)} }
+}
+
+func (r *Reading) unsorted() func() Answer {
+	table := r.sums(part{has: everyClaim, scan: true})
+	return func() Answer { return Answer{Table: table(), Outline: r.outline} }
 }
 
 func (r *Reading) taskHolds() func() Answer {
