@@ -4,6 +4,7 @@ package access
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -44,6 +45,13 @@ func ToForgetAny() Right {
 // ToVacate is the right to move the jobs off a host whose holds have these locks.
 func ToVacate(locks ...string) Right {
 	return Right{verb: "move the jobs of a host that uses", locks: locks}
+}
+
+// ToReclaim is the right to end those of a drained host's holds whose failover time has passed. It covers all
+// holds with a failover time, because that time may pass before the command takes effect.
+func ToReclaim(holds []api.Hold) Right {
+	holds = slices.DeleteFunc(slices.Clone(holds), func(h api.Hold) bool { return h.Failover == 0 })
+	return Right{verb: "end the overdue holds of a host that uses", locks: LocksIn(api.Locks{Holds: holds})}
 }
 
 // ToDismiss is the right to dismiss the failures of any user. For a caller's own failures, see [Control.MayDismiss].

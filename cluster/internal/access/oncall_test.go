@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
@@ -23,12 +24,13 @@ func TestBreakListsLimitTheRightsOfAnOperator(t *testing.T) {
 	}
 	ann := Caller{Role: keys.Operator, User: "ann"}
 	granted := []Right{
-		ToBreak("farm/a"), ToDrain(), ToPause(schema.ScopeHost, "pay/"), ToPause(schema.ScopeLock, "pay"), ToPause(schema.ScopePrefix, "farm/"),
+		ToBreak("farm/a"), ToReclaim([]api.Hold{{Locks: []string{"farm/a"}, Failover: 1}, {Locks: []string{"pay/a"}}}),
+		ToDrain(), ToPause(schema.ScopeHost, "pay/"), ToPause(schema.ScopeLock, "pay"), ToPause(schema.ScopePrefix, "farm/"),
 		ToPause(schema.ScopePrefix, "pay/test/"), ToForget(), ToForget("a", "pay/test/a"), ToDismiss("farm/", true), ToReportUse("lic"),
 	}
 	denied := []Right{
 		ToBreak("a", "pay/a"), ToPause(schema.ScopePrefix, ""), ToPause(schema.ScopePrefix, "pa"), ToPause(schema.ScopePrefix, "pay/a"), ToPause(schema.ScopeSlot, "pay/a"),
-		ToForget("a", "secret/a"), ToForgetAny(), ToVacate("pay/a"), ToDismiss("", true), ToReportUse("pay/lic"),
+		ToForget("a", "secret/a"), ToForgetAny(), ToVacate("pay/a"), ToReclaim([]api.Hold{{Locks: []string{"pay/a"}, Failover: 1}}), ToDismiss("", true), ToReportUse("pay/lic"),
 	}
 	for i, r := range append(granted, denied...) {
 		if a.Has(ann, r) != (i < len(granted)) || !a.Has(Caller{Role: keys.Admin}, r) || a.Has(Caller{Role: keys.Reader, User: "bob"}, r) {
