@@ -112,7 +112,10 @@ func (s *Call) OwnHold(l *client.Locker, pid int) nested.Hold {
 	own := nested.Hold{
 		Outer: transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, PID: pid, Mode: nested.ModeOf(&s.Request, len(l.Slots()) > 0 && l.Grant().Takes == nil),
 		Owner: l.User(), Common: s.JobFence(l.Fence()), Saved: s.Opt.Batch != nil, EndsRest: s.endsRest(),
-		Yielding: nested.Yielding{Replaceable: s.Request.Replace, Preemptible: s.Request.PreemptAfter != 0, Priority: int(s.Request.Priority)},
+		Yielding: nested.Yielding{
+			Replaceable: s.Request.Replace, Preemptible: s.Request.PreemptAfter != 0, Priority: int(s.Request.Priority),
+			Locks: nested.Checksums(l.Grant().Locks...),
+		},
 	}
 	if l.Grant().Takes != nil && (s.Request.Amounts != nil || s.CommonFence != 0) || s.Opt.Ticket != "" && own.Mode == nested.Exclusive {
 		own.Mode = nested.Mixed
@@ -137,7 +140,7 @@ func (s *Call) reenter(m Mode) (code int, err error) {
 			continue
 		}
 		s.Lender = h.Token
-		if h.YieldsTo(&s.Request) { // New has left it out, but a part must name its parent
+		if !slices.Contains(s.Request.Inside, h.Outer) { // New has left it out, but a part must name its parent
 			s.Request.Inside = append(s.Request.Inside, h.Outer)
 		}
 		return s.runInside(ctx, m, h, g)

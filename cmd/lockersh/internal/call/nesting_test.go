@@ -3,7 +3,10 @@ package call
 import (
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/shtest"
 )
 
@@ -38,5 +41,21 @@ func TestReentrantIsAdvisedOnlyIfItWorks(t *testing.T) {
 				t.Errorf("got %q, %v; want the end %q", out, err, want)
 			}
 		})
+	}
+}
+
+func TestRequestIsAStepUnlessItCanEndItsOuterHold(t *testing.T) {
+	nightly := nested.Hold{Yielding: nested.Yielding{Replaceable: true, Preemptible: true, Locks: nested.Checksums("nightly")}}
+	for args, want := range map[string]int{
+		"--lock lic --priority 5": 1, "--lock lic --replace": 1, "--lock nightly": 1,
+		"--lock lic:nightly --all --priority 5": 0, "--lock nightly --replace": 0,
+	} {
+		opt, err := options.Parse(strings.Fields(args+" c"), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := len(New(&opt, time.Now(), nightly).Request.Inside); got != want {
+			t.Errorf("%s: the request names %d outer holds, want %d", args, got, want)
+		}
 	}
 }

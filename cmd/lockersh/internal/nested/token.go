@@ -2,6 +2,9 @@ package nested
 
 import (
 	"encoding/base64"
+	"fmt"
+	"hash/crc32"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -12,19 +15,33 @@ import (
 // This file encodes a hold as a token, with which a Java or Node program names its own outer hold in a nested call.
 
 // These words of a token mark a hold with --replace, and one with --preemptible. The priority follows the latter.
+// Both kinds of hold list their locks after locksWord.
 const (
 	replaceWord = "replace"
 	preemptWord = "preemptible="
+	locksWord   = "locks="
 )
 
 // Yielding says which requests can end a hold.
 type Yielding struct {
 	Replaceable, Preemptible bool
 	Priority                 int
+	Locks                    string // see Checksums
 }
 
+// Checksums stands for a list of lock names, which might be too long for a token.
+func Checksums(locks ...string) string {
+	var list []byte
+	for _, name := range locks {
+		list = fmt.Appendf(list, "%08x,", crc32.ChecksumIEEE([]byte(name)))
+	}
+	return string(list)
+}
+
+// YieldsTo reports whether a request can end the hold, in order to get one of its locks.
 func (y Yielding) YieldsTo(o *client.Options) bool {
-	return y.Replaceable && o.Replace || y.Preemptible && y.Priority < int(o.Priority)
+	outranks := y.Replaceable && o.Replace || y.Preemptible && y.Priority < int(o.Priority)
+	return outranks && slices.ContainsFunc(o.Locks, func(name string) bool { return strings.Contains(y.Locks, Checksums(name)) })
 }
 
 // TokenOf returns a hold as one word of ASCII, which every language can pass on in every locale.
@@ -35,6 +52,9 @@ func TokenOf(h Hold) string {
 	}
 	if h.Preemptible {
 		words = append(words, preemptWord+strconv.Itoa(h.Priority))
+	}
+	if h.Replaceable || h.Preemptible {
+		words = append(words, locksWord+h.Locks)
 	}
 	return base64.RawURLEncoding.EncodeToString([]byte(strings.Join(words, " ")))
 }
@@ -59,6 +79,9 @@ func parseYielding(text string) (y Yielding) {
 		priority, err := strconv.Atoi(number)
 		if found && err == nil {
 			y.Preemptible, y.Priority = true, priority
+		}
+		if locks, found := strings.CutPrefix(word, locksWord); found {
+			y.Locks = locks
 		}
 		y.Replaceable = y.Replaceable || word == replaceWord
 	}

@@ -9,7 +9,7 @@ import (
 
 func FuzzCallerHolds(f *testing.F) {
 	id, _ := transport.ParseOuter("7:" + strings.Repeat("ab", 16))
-	want := Hold{Outer: id, PID: 12, Mode: Exclusive, Owner: "M\xfcller/ü", Common: 5, Yielding: Yielding{true, true, -3}}
+	want := Hold{Outer: id, PID: 12, Mode: Exclusive, Owner: "M\xfcller/ü", Common: 5, Yielding: Yielding{true, true, -3, Checksums("a b", "c")}}
 	want.Token = TokenOf(want)
 	for _, seed := range []string{"", "?", want.Token, want.Token[:20]} {
 		f.Add(seed)
