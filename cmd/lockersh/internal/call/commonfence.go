@@ -4,6 +4,7 @@ package call
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/lockerd/lockerd/client"
@@ -12,17 +13,17 @@ import (
 )
 
 // joinGuest sets CommonFence if the cluster has granted l as a part of an outer guest's locks.
-func (s *Call) joinGuest(l *client.Locker) {
+// After an error, the step must not run: its own fence would make a store reject the other guests.
+func (s *Call) joinGuest(l *client.Locker) error {
 	isGuest := func(h nested.Hold) bool { return h.Common != h.Fence }
 	if s.CommonFence != 0 || !slices.ContainsFunc(s.Outer, isGuest) {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), adviceTime)
 	defer cancel()
 	holds, err := query.Holders(ctx, l, l.Grant().Locks[:1])
 	if err != nil {
-		s.Notice("cannot learn whether this step uses the locks of its ticket, so it gets a fence of its own: %v", err)
-		return
+		return fmt.Errorf("cannot learn whether this step needs the fence of its ticket, so it has not started: %w", err)
 	}
 	own := slices.IndexFunc(holds, func(h client.HoldInfo) bool { return h.Fence == l.Fence() })
 	for _, outer := range s.Outer {
@@ -30,4 +31,5 @@ func (s *Call) joinGuest(l *client.Locker) {
 			s.CommonFence = outer.Common
 		}
 	}
+	return nil
 }
