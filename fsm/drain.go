@@ -36,9 +36,10 @@ func (d drains) holdBack(a *schema.Acquire, originOf func(schema.Outer) (schema.
 }
 
 // runningAt returns the origin of a hold whose job runs. A suspended or lingering hold has none.
+// Nor does a hold without an ID count, because everybody could name it.
 func (m *View) runningAt(job schema.Outer) (_ schema.Origin, runs bool) {
 	c := m.finder().outerHold(job)
-	if c == nil || c.isPlaceless() {
+	if c == nil || c.isPlaceless() || job.ID == (schema.RequestID{}) {
 		return schema.Origin{}, false
 	}
 	return c.hold.Process.Origin(), true

@@ -22,7 +22,7 @@ func (t *twin) enclosing(a schema.Acquire) (fence schema.Fence) {
 // hasJob reports whether the request is a step of a running job that matches.
 func (t *twin) hasJob(a schema.Acquire, match func(schema.Hold) bool) bool {
 	return slices.ContainsFunc(t.holds, func(h schema.Hold) bool {
-		return slices.Contains(a.Inside, h.AsOuter()) && h.Suspended == nil && !h.IsReserved() && match(h)
+		return slices.Contains(a.Inside, h.AsOuter()) && h.ID != (schema.RequestID{}) && h.Suspended == nil && !h.IsReserved() && match(h)
 	})
 }
 
