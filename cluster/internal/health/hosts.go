@@ -8,7 +8,7 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
-const forgetAll = "an administrator can run lockctl forget --silent-for 1d to clear all hosts that have been gone for a day"
+const forgetAll = "an operator or administrator can run lockctl forget --silent-for 1d to clear all hosts that have been gone for a day"
 
 // checkHosts reports each silent or unwatched host that has holds, whatever their standings. One line stands for all its holds.
 func (f *Facts) checkHosts(p *findings) {
@@ -40,7 +40,7 @@ func (f *Facts) checkHosts(p *findings) {
 		p.add(api.Notice, "silent-host", "the next jobs can take these locks; "+forgetAll, "all holds of these silent hosts are past their failover time: %s", listed(overdue))
 	}
 	if holds > 0 {
-		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; if a host is gone, an administrator can free its locks with lockctl forget HOST",
+		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; if a host is gone, an operator or administrator can free its locks with lockctl forget HOST",
 			"locks stay held if their jobs are killed on %s (unwatched holds: %d)", listed(slices.Compact(unwatched)), holds)
 	}
 }

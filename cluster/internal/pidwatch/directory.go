@@ -124,9 +124,9 @@ func (d *Directory) withoutNode(name string) Source {
 func (d *Directory) disconnected(b *boot) Report {
 	name := transport.Excerpt(b.Host)
 	if slices.ContainsFunc(d.byName[keyOf(b.Host)], func(other *boot) bool { return other.source != nil }) {
-		return unknownReport("the node of %s is disconnected, and another boot has that name: if the first is over, an administrator can run lockctl forget %[1]s --boot %s", name, b.ShortBoot())
+		return unknownReport("the node of %s is disconnected, and another boot has that name: if the first is over, an operator or administrator can run lockctl forget %[1]s --boot %s", name, b.ShortBoot())
 	}
-	return unknownReport("the node of %s is disconnected: start lockerd there or, if the host is down, an administrator can run lockctl forget %[1]s", name)
+	return unknownReport("the node of %s is disconnected: start lockerd there or, if the host is down, an operator or administrator can run lockctl forget %[1]s", name)
 }
 
 func (b *boot) isCalled(name string) bool {

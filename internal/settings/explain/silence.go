@@ -60,7 +60,7 @@ func pinCause(kind fact.Pin, by string) (reason, option string) {
 // pinAdvice adds the ways to end a pinned hold to ifSilent.
 func pinAdvice(h api.Hold) string {
 	fate, option := ifSilent(h)
-	text, switchOff := fate+"; "+option+"; if the host fails, ", "switch it off and have an administrator run "+ForgetCommand(h.Host)
+	text, switchOff := fate+"; "+option+"; if the host fails, ", "switch it off and have an operator or administrator run "+ForgetCommand(h.Host)
 	if h.RebootFrees {
 		return text + "reboot it, or " + switchOff
 	}
