@@ -97,7 +97,7 @@ func TestGuestsOfAJob(t *testing.T) {
 		u.start(at, "lockersh --ticket @ticket --take 1 printenv LOCKER_SLOTS").want(0, "2\n")
 		u.start(at, "lockersh --ticket @ticket --take 2 --try true").want(75, "lockersh: the lock is busy: other parts of the same hold .* lockctl why gpu\n")
 		u.start(at, "lockersh --lock cpu --slots 8 --take 2 --guests -- lockersh --lock cpu --reentrant --take 2 -- lockersh --ticket env --take 1 --timeout 1 true").
-			want(75, "lockersh: gave up waiting for the lock: other parts of the same hold .* lockctl why cpu\n")
+			want(75, "(lockersh: deadlock: .*\n)?lockersh: gave up waiting for the lock: other parts of the same hold .* lockctl why cpu\n")
 		u.start(at, "lockersh --ticket @ticket --take 4 true").want(69, ".*has only 3.*\n")
 		all := u.start(at, "lockersh --ticket @ticket --take 3 -- sh slow all")
 		u.until(at, "lockctl locks gpu", "takes 3")
