@@ -49,6 +49,7 @@ func TestAPIDiffAcceptsOnlyTheAnnouncedChange(t *testing.T) {
 		{"no change", "", "", true},
 		{"an addition", "", "Compatible changes:\n- client: Try: added", true},
 		{"the exact change", "### Upgrade\n- Pass 0: `client: Try: changed\n  from func() to func(int)`.", "Incompatible changes:\n- " + change, true},
+		{"below a group's heading", "### Upgrade\n#### Go programs\n- `" + change + "`", "Incompatible changes:\n- " + change, true},
 		{"only the name", "### Upgrade\n- `Try` gives up.", "Incompatible changes:\n- " + change, false},
 		{"another change", "### Upgrade\n- `client: Try: changed from func() to func(bool)`", "Incompatible changes:\n- " + change, false},
 		{"another package", "### Upgrade\n- `freezer: Try: removed`", "Incompatible changes:\n- client: Try: removed", false},
