@@ -88,13 +88,17 @@ type example struct{ command, output string }
 func examplesOf(t *testing.T, page string) (list []example) {
 	text := string(must1(os.ReadFile(page))(t))
 	for _, m := range regexp.MustCompile(`(?m)^    \$ (.*)\n((?:\n?    [^$\n].*\n)*)`).FindAllStringSubmatch(text, -1) {
-		output := regexp.QuoteMeta(regexp.MustCompile(`(?m)^    `).ReplaceAllString(m[2], ""))
-		output = regexp.MustCompile(` +`).ReplaceAllString(strings.ReplaceAll(output, `\.\.\.`, ".*"), " +")
 		command := strings.TrimPrefix(m[1], "bin/") // the README runs the programs where make has built them
-		list = append(list, example{command, "^" + output + "$"})
+		list = append(list, example{command, "^" + outputPattern(m[2]) + "$"})
 	}
 	if len(list) == 0 || len(list) != strings.Count(text, "\n    $ ") {
 		t.Fatalf("%s: found %d examples, want all that the page has", page, len(list))
 	}
 	return list
+}
+
+// outputPattern returns the regular expression for the indented output of an example.
+func outputPattern(block string) string {
+	output := regexp.QuoteMeta(regexp.MustCompile(`(?m)^    `).ReplaceAllString(block, ""))
+	return regexp.MustCompile(` +`).ReplaceAllString(strings.ReplaceAll(output, `\.\.\.`, ".*"), " +")
 }
