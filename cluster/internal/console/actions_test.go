@@ -50,6 +50,15 @@ func TestButtonsFollowTheRulesOfAccess(t *testing.T) {
 	}
 }
 
+func TestSlotsOfAPoolOfferBreak(t *testing.T) {
+	s := serve(t)
+	s.Apply(schema.SetSlots{Lock: "gpu", Count: 3})
+	s.Reserve("bob", "gpu", 1, "demo", time.Hour)
+	s.Apply(take("carol", 1, "gpu"))
+	s.check(pools, s.Token(keys.Operator), "slot 0", "Break the hold of bob on gpu", "slot 1", "Break the hold of carol on gpu", "slot 2")
+	s.check(pools, s.Token(keys.Reader), "bob", "carol", "!Break")
+}
+
 func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
 	s := serve(t)
 	job := jobWithNotice("a")
