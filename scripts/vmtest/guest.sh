@@ -255,7 +255,7 @@ step_cron() {
 	ln -sf /usr/bin/lockersh /usr/local/bin/local-lockersh
 	printf '#!/bin/sh\n/usr/local/bin/nightly\nexit 3\n' | install /dev/stdin /usr/local/bin/failing
 	printf '#!/bin/sh\ncat >>/srv/cron.mail\n' | install /dev/stdin /usr/sbin/sendmail
-	recipe '0 3 * * *' |
+	recipe MAILTO= |
 		sed '/^0 3/ { s/^0 3/* */; s/lockersh/local-&/; s,bin/nightly,bin/failing,; s/nightly/cron/g; s,$,; echo >>/srv/cron.ended,; p }' |
 		crontab -u batch -
 	await awk 'END { exit NR < 2 }' /srv/cron.ended
