@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testjob"
 	"github.com/lockerd/lockerd/internal/test/testwait"
+	"github.com/lockerd/lockerd/systest/farm"
 )
 
 const cronPage = "../docs/guides/once.md"
@@ -277,6 +278,34 @@ func TestRecipeOpensTheGateOnlyForAllHosts(t *testing.T) {
 	for range 2 {
 		d.expect(0, "^(host 0\n){3}$", twoHosts+`test ! -e runs || exit; host & sh open; wait; rm runs`)
 	}
+}
+
+func TestScriptOfTheGuideHoldsItsLockOnlyForOneStep(t *testing.T) {
+	d := newResultsDesk(t)
+	script := commandsBelow(t, "../docs/guides/scripts.md", "Lock a part of a script")[0]
+	d.env = append(d.env, "SCRIPT="+script)
+	d.expect(0, "^free\nbusy\nfree\n$", `printf '#!/bin/sh\nlockersh --lock gpu --try --quiet echo free || echo busy\n' | tee prepare train >report
+		chmod +x prepare train report; sh -c "$SCRIPT"`)
+}
+
+// Three calls of the guide's line ask three nodes at once. After the undo, no check expects the job.
+func TestCronGuideRunsItsJobOnceAndCanBeUndone(t *testing.T) {
+	t.Parallel()
+	d, f := newDesk(t), start(t, farm.Options{Servers: 3})
+	d.use(f.Nodes[0])
+	awaitLatestFormat(t, f)
+	d.env = append(d.env, "JOB="+strings.Replace(cronCommand(commandsBelow(t, cronPage, "Schedule the job")[0]), "/usr/local/bin/", "./", 1))
+	night := `printf '#!/bin/sh\necho run\n' >nightly; chmod +x nightly; `
+	for _, n := range f.Nodes {
+		night += "IPCLOCKER_HOST=" + n.Client() + ` sh -c "$JOB" & `
+	}
+	d.expect(0, "^run\n$", night+"wait; cat nightly.log")
+	d.eventually("^$", cronCommand(commandsBelow(t, cronPage, "Add a check")[0]))
+
+	const late = "lockctl jobs --named --check --within 0.001 || :"
+	d.expect(0, "nightly +LATE", "lockersh --lock other --job other true; "+late)
+	d.expect(0, "Dismissed: nightly", commandsBelow(t, cronPage, "Undo the change")[0])
+	d.expect(0, "^NOT OK: 1 of 1 .*\n.*\nother +LATE", late)
 }
 
 // The test's shell stands for the runner.
