@@ -262,7 +262,7 @@ step_cron() {
 	crontab -u batch -r
 	runs cron 1
 	await grep 'on guest: exit 3' /srv/cron.mail
-	prints 1 grep -c '^To: ops@example.com' /srv/cron.mail
+	await prints 2 grep -c '^To: ops@example.com' /srv/cron.mail # the skipped call reports the failure too
 	rm /usr/sbin/sendmail
 }
 
