@@ -1,5 +1,5 @@
 # Makes the hosts named in its arguments, for a test in new mount, network and pid namespaces. Each host
-# has its own address, name, /etc and /var. ssh, scp, sudo and systemctl are stand-ins.
+# has its own address, name, /etc and /var. ssh, scp, sudo, systemctl and reboot are stand-ins.
 # PROGRAMS is the directory of the programs, and UNIT is lockerd.service.
 set -e
 umask 022
@@ -23,11 +23,27 @@ exec "$@"
 END
 cat >systemctl <<'END'
 #!/bin/sh
-[ "$*" = "enable --now lockerd" ] || exit 64
+case $* in
+daemon-reload) exit ;;
+"enable --now lockerd" | "start lockerd") ;;
+"stop lockerd" | "restart lockerd")
+	pid=$(cat "$HOME/../lockerd.pid")
+	runs() { ps -L -o stat= -p "$pid" | grep -qv Z; }
+	! runs || kill "$pid"
+	while runs; do sleep 0.02; done
+	[ "$1" = restart ] || exit 0
+	;;
+*) exit 64 ;;
+esac
 # Like the systemd of RHEL 7, this ignores StateDirectory=.
 chown lockerd /run/lockerd
 RUNTIME_DIRECTORY=/run/lockerd setpriv --reuid lockerd --regid lockerd --clear-groups \
 	$(sed -n 's|^ExecStart=[^ ]*/||p' /run/bin/lockerd.service) >"$HOME/../log" 2>&1 &
+echo $! >"$HOME/../lockerd.pid"
+END
+cat >reboot <<'END'
+#!/bin/sh
+exec /run/bin/systemctl restart lockerd
 END
 chmod 755 ./*
 
