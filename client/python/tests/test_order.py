@@ -244,11 +244,13 @@ class Order(Case):
             asyncio.run(calls())
 
     def test_program_does_not_wait_for_its_hold_from_before_an_exec(self) -> None:
-        take = f"import lockerd, os, sys; lockerd.Lock({self.name!r}).acquire()"
-        restart = f"{take}; os.execv(sys.executable, [sys.executable, '-c', {take!r}])"
         env = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-        result = subprocess.run([sys.executable, "-c", restart], env=env, capture_output=True, timeout=PATIENCE, check=False)
-        self.assertRegex(result.stderr, b"Deadlock: .* from before its exec")
+        for number, options in enumerate([{}, {"lease": 600}, {"hold_limit": 600}]):
+            take = f"import lockerd, os, sys; lockerd.Lock({self.name + str(number)!r}, **{options}).acquire()"
+            restart = [sys.executable, "-c", f"{take}; os.execv(sys.executable, [sys.executable, '-c', {take!r}])"]
+            with self.subTest(**options):
+                result = subprocess.run(restart, env=env, capture_output=True, timeout=PATIENCE, check=False)
+                self.assertRegex(result.stderr, b"Deadlock: .* from before its exec")
 
     def test_list_is_no_name(self) -> None:
         with self.assertRaisesRegex(TypeError, "all_of"):
