@@ -9,19 +9,29 @@ import (
 // WaitReason says why a waiter waits, or why it goes first. It returns "" for a plain place in a queue.
 // lockctl why, lockctl locks and every page of the console show this text, so that they agree.
 func WaitReason(w api.Waiter) string {
+	first := precedence(w)
 	switch d := w.Delay; {
 	case w.Deadlocked:
 		return "in a deadlock"
-	case d != nil && (!onlyShrinksPool(d) || !w.Displaces && !w.Continues):
+	case d != nil && first == "":
 		return delay(d)
+	case d != nil && !onlyShrinksPool(d):
+		return delay(d) + "; " + first
 	case w.Away: // this answer has no Delay
 		return "passed over"
+	case w.Deferred && first == "":
+		return "deferred"
+	}
+	return first
+}
+
+// precedence says why a waiter stands before others, whatever their priorities.
+func precedence(w api.Waiter) string {
+	switch {
 	case w.Displaces:
 		return "holders give way"
 	case w.Continues:
 		return "continues a job"
-	case w.Deferred:
-		return "deferred"
 	}
 	return ""
 }
