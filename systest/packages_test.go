@@ -30,12 +30,6 @@ func emptyProject(t *testing.T, d *desk, source, file string) *desk {
 	return d
 }
 
-// saveExample writes the first example in a language from the guide to the clients.
-func (d *desk) saveExample(language, file string) {
-	d.t.Helper()
-	must(d.t, os.WriteFile(d.path(file), []byte(codeBlocks(d.t, "../docs/guides/clients.md", language)[0]), 0o600))
-}
-
 func codeBlocks(t *testing.T, page, language string) (blocks []string) {
 	t.Helper()
 	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(string(must1(os.ReadFile(page))(t)), -1) {
@@ -59,10 +53,12 @@ func TestPackageForJava(t *testing.T) {
 	needInterpreters(t, "javac")
 	d := emptyProject(t, newDesk(t), "../client/java", "lockerd-1.2.3.jar")
 	d.env = append(d.env, "CLASSPATH=.:dist/lockerd-1.2.3.jar")
-	d.saveExample("java", "Export.java")
+	d.saveExamples(javaPage, "Export.java", "Mailer.java")
 	d.expect(0, "^$", `javac -Xlint:all,-try -Werror -d . Export.java "$CHECKS/Checks.java" "$CHECKS/Threads.java"`)
 	d.expect(0, exported, "java Export")
 	d.expectSuccessOf("java")
+	d.expect(0, "", "cp dist/*.jar "+regexp.MustCompile(`lockerd-\S+\.jar`).FindString(examplesOf(t, javaPage)[0].command))
+	d.tryService(javaPage, 143)
 	// With few cores, Java does not use its common pool for futures.
 	for _, java := range []string{"LC_ALL=C.UTF-8 java", noLocale + "java -XX:ActiveProcessorCount=8"} {
 		d.expect(0, `^\[0, 1\]\nbusy\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\n$`, java+" Checks 2>warnings")
@@ -78,7 +74,7 @@ func TestPackageForNode(t *testing.T) {
 	t.Parallel()
 	needInterpreters(t, "node", "npm")
 	d := emptyProject(t, newDesk(t), "../client/node", "lockerd-1.2.3.tgz")
-	d.saveExample("js", "export.mjs")
+	d.saveExamples(nodePage, "export.mjs", "export.cjs", "outbox.mjs", "mailer.mjs")
 	d.expect(0, "^lockerd\n$", `echo {} >package.json; cp "$CHECKS"/*.mjs .
 		npm install --offline --no-audit --no-update-notifier --loglevel=error ./dist/*.tgz >/dev/null; ls node_modules`)
 	d.expect(0, exported, "node export.mjs")
@@ -86,9 +82,9 @@ func TestPackageForNode(t *testing.T) {
 	d.expect(0, `^\[ 0, 1 \]\nbusy\nwithdrawn\nwithdrawn\nlimit\nbusy\nlimit\nfailed\nfailed\nlimit\n$`, "node checks.mjs 2>warnings")
 	d.expect(0, selfWait, "trap 'cat warnings' EXIT; node nested.mjs 2>warnings")
 	d.expect(0, "^for full\nfor plain\n$", `grep -v '"db"' warnings | grep -oE 'deadlock|for (plain|quiet|full|roomy)' | sort`) // db has a reentrant deadlock
-	d.saveExample("cjs", "export.cjs")
 	d.expect(0, exported, "node export.cjs")
 	d.expectSuccessOf("node export.cjs")
+	d.tryService(nodePage, 0)
 	d.expect(1, "LockError: "+noLockersh, `node=$(node -p process.execPath); PATH=$PWD "$node" export.mjs`)
 
 	t.Run("TypeScript", func(t *testing.T) {
@@ -101,9 +97,11 @@ func TestPackageForNode(t *testing.T) {
 func TestPackageForPython(t *testing.T) {
 	t.Parallel()
 	d := emptyProject(t, pythonDesk(t, "setuptools, wheel, pip"), "../client/python", "lockerd-1.2.3-py3-none-any.whl")
-	d.saveExample("python", "export.py")
+	d.saveExamples(pythonPage, "export.py", "mailer.py")
 	d.expect(0, "", `"$PYTHON" -m pip --isolated --disable-pip-version-check install --no-index --no-cache-dir --target site dist/*.whl`)
-	d.expect(0, exported, `PYTHONPATH=site "$PYTHON" export.py`)
+	d.env = append(d.env, "PYTHONPATH=site")
+	d.expect(0, exported, `"$PYTHON" export.py`)
+	d.tryService(pythonPage, 0)
 }
 
 func TestNameIsTheSameLockInAllClients(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"syscall"
 	"testing"
 
@@ -207,23 +206,23 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 			grep -q '^# lockerd for Python' $dir/lockerd-*.dist-info/METADATA
 		done`)
 
-	page := string(must1(os.ReadFile("../docs/guides/clients.md"))(t))
-	examples := regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(page, -1)
-	outputs := []string{
-		`^(export \w+ with fence [1-9]\d*\n){2}$`,
-		`^rotating\ntraining on gpu0\nsending\n$`,
-		`^(simulating \w+\n){3}$`,
-		`^\[1, 2, 6\]\n$`,
-		`^holding /data/cache.lock\n$`,
-	}
-	if len(examples) != len(outputs) {
-		t.Fatalf("docs/guides/clients.md has %d examples in Python, and this test knows the output of %d", len(examples), len(outputs))
-	}
 	d.env = append(d.env, "OLD="+os.Getenv(oldPythonEnv), "NEW="+os.Getenv(newPythonEnv))
-	for i, example := range examples {
-		must(t, os.WriteFile(d.path("example.py"), []byte(example[1]), 0o600))
-		d.expect(0, outputs[i], `PYTHONPATH=from-wheel "$PYTHON" example.py`)
-		d.expect(0, outputs[i], `PYTHONPATH=from-git "${NEW:-$PYTHON}" example.py`)
-		d.expect(0, outputs[i], `PYTHONPATH=from-file "${OLD:-$PYTHON}" example.py`)
+	outputs := map[string]string{
+		"export.py":   exported,
+		"forms.py":    `^rotating\ntraining on gpu0\nsending\n$`,
+		"simulate.py": `^(simulating \w+\n){3}$`,
+		"tables.py":   `^\[1, 2, 6\]\n$`,
+		"cache.py":    `^holding /data/cache.lock\n$`,
+	}
+	elsewhere := []string{"mailer.py"} // other tests run these
+	examples := codeBlocks(t, pythonPage, "python")
+	if len(examples) != len(outputs)+len(elsewhere) {
+		t.Fatalf("%s has %d examples in Python, and the tests know %d", pythonPage, len(examples), len(outputs)+len(elsewhere))
+	}
+	for file, output := range outputs {
+		d.saveExamples(pythonPage, file)
+		d.expect(0, output, `PYTHONPATH=from-wheel "$PYTHON" `+file)
+		d.expect(0, output, `PYTHONPATH=from-git "${NEW:-$PYTHON}" `+file)
+		d.expect(0, output, `PYTHONPATH=from-file "${OLD:-$PYTHON}" `+file)
 	}
 }
