@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	osuser "os/user"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -406,19 +405,13 @@ func TestScriptsOnOneNode(t *testing.T) {
 	})
 
 	t.Run("RecipesInDocsWork", func(t *testing.T) {
-		page, err := os.ReadFile("../docs/guides/clients.md")
-		must(t, err)
 		for _, r := range scriptRunners(t) {
-			kind := "sh"
+			recipe := filesOf(t, "../docs/guides/clients.md")["export.sh"]
 			if r.name == "python" {
-				kind = "python"
-			}
-			recipe := regexp.MustCompile("(?s)```" + kind + "\n(.*?)```").FindSubmatch(page)
-			if recipe == nil {
-				t.Fatalf("docs/guides/clients.md has no recipe for %s", kind)
+				recipe = filesOf(t, pythonPage)["export.py"]
 			}
 			sh := shell{t: t, dir: "../client/shell", env: slices.Concat(r.env, []string{"IPCLOCKER_HOST=" + n.Client()}), limit: scriptTime}
-			run := sh.program(r.program, "-c", string(recipe[1]))
+			run := sh.program(r.program, "-c", recipe)
 			run.title = "the recipe in " + r.name
 			run.run().want(0, `(export \w+ with fence [1-9]\d*\n){2}`)
 		}

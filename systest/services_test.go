@@ -76,7 +76,7 @@ func (d *desk) tryService(page string, stopped int) {
 	stop(service)
 	d.eventually(`outbox +ok .* exit 0 `, "lockctl jobs outbox")
 	d.expect(0, "", "lockersh --lock outbox --try -- true")
-	alone.shows("^will retry: ")
+	alone.shows("(?m)^will retry: ") // in Java and Node, lockersh prints the error too
 	stop(alone)
 }
 
