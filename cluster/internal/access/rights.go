@@ -23,6 +23,7 @@ type Rights struct {
 
 	User   string
 	Proven bool
+	Actor  string // see [Caller.Actor]
 }
 
 // Rights returns what the caller may change. It logs no refusal.
@@ -31,7 +32,7 @@ func (a *Control) Rights(c Caller) Rights {
 	_, _, err := a.MayDismiss(c, "", schema.Selection{})
 	r := Rights{
 		Operates: a.Has(c, ToDrain()), Thaws: c.IsAdmin(), Dismisses: err == nil,
-		Breaks: a.mayBreakAny(c, "") == nil, User: c.User, Proven: c.IsProven(),
+		Breaks: a.mayBreakAny(c, "") == nil, User: c.User, Proven: c.IsProven(), Actor: c.Actor(),
 	}
 	if a.limitsBreaks(c) {
 		r.Unbreakable, r.OnlyOwn = a.ruleEffects(c, breakLock), a.cfg.Break == "owner" && !c.isOperator()
@@ -66,6 +67,6 @@ func (r Rights) isUser(user string) bool { return Caller{User: r.User}.is(user) 
 
 // Recoded is like [Sight.Recoded].
 func (r Rights) Recoded(f func(string) string) Rights {
-	r.Unbreakable, r.User = r.Unbreakable.Recoded(f), f(r.User)
+	r.Unbreakable, r.User, r.Actor = r.Unbreakable.Recoded(f), f(r.User), f(r.Actor)
 	return r
 }

@@ -34,7 +34,7 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 	jobs.User = user
 	c := schema.Dismiss{
 		Selection: jobs,
-		By:        orderedBy(who), For: schema.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
+		By:        who.Actor(), For: schema.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
 	}
 	if req.For < 0 {
 		err = errors.New("for_ms is negative")

@@ -26,7 +26,7 @@ func (p *webPort) noteElsewhere(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusBadRequest, errors.New(`give the number of "slots", also if it is 0`))
 		return
 	}
-	c := schema.NoteElsewhere{Lock: transport.FromUTF8(req.Lock), Slots: *req.Slots, For: schema.Millis(req.For), By: orderedBy(who)}
+	c := schema.NoteElsewhere{Lock: transport.FromUTF8(req.Lock), Slots: *req.Slots, For: schema.Millis(req.For), By: who.Actor()}
 	err := schema.Validate(c)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)

@@ -197,6 +197,6 @@ func moment(name, text string) (int64, error) {
 
 // note adds an administrator's action to the history, after it has succeeded.
 func (p *webPort) note(who access.Caller, n schema.Note) {
-	n.By = orderedBy(who)
+	n.By = who.Actor()
 	p.node.Note(n)
 }

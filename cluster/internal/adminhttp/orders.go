@@ -48,7 +48,7 @@ func (p *webPort) openOrder(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	by := orderedBy(who)
+	by := who.Actor()
 	select {
 	case p.orderStreams <- struct{}{}:
 		defer func() { <-p.orderStreams }()
@@ -124,7 +124,7 @@ func (p *webPort) thawOrders(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	by := orderedBy(who)
+	by := who.Actor()
 	if err := req.Validate(); err != nil {
 		fail(w, http.StatusBadRequest, err)
 		return

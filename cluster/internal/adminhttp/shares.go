@@ -79,7 +79,7 @@ func (p *webPort) unschedule(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	c := schema.DropSchedules{User: transport.FromUTF8(req.User), Prefix: transport.FromUTF8(req.Prefix), By: orderedBy(who), DryRun: req.DryRun}
+	c := schema.DropSchedules{User: transport.FromUTF8(req.User), Prefix: transport.FromUTF8(req.Prefix), By: who.Actor(), DryRun: req.DryRun}
 	err := schema.Validate(c)
 	if err != nil {
 		fail(w, http.StatusBadRequest, err)

@@ -53,7 +53,7 @@ func (p *page) breakButton(h *schema.Hold) *action {
 	}
 	a.Question = fmt.Sprintf("Break the hold of %s on %s? %s", shortName(h.UserName()), locks, effect)
 	a.Title, a.Outcome = a.Label+" "+locks, outcomeURL(about)
-	return offer(p.Rights.MayBreak(h), a, api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Who.User) + "@console", Fence: uint64(h.Fence)})
+	return offer(p.Rights.MayBreak(h), a, api.BreakRequest{Locks: transport.ListToUTF8(h.Locks[:1]), By: transport.ToUTF8(p.Rights.Actor), Fence: uint64(h.Fence)})
 }
 
 // locksAt returns the locks of all holds and waiters of a host, hidden ones too.
@@ -94,7 +94,8 @@ func (p *page) thawButton(o api.OrderInfo) *action {
 func (p *page) resumeButton(v api.PauseRequest, what string) *action {
 	return offer(p.mayStop(v), action{
 		Label: "Resume", Path: "/v1/resume", Subject: stopSubject(v), Title: "Resume " + what,
-		Question: "Resume grants for " + what + "?", Done: "This stop has ended.",
+		Question: "Resume grants for " + what + "?",
+		Done:     "Grants for " + what + " have resumed, unless another pause or drain on the first page holds them back.",
 	}, v)
 }
 
@@ -152,24 +153,40 @@ func (p *page) dismissButton(j api.Job) *action {
 // shellArgument matches the last argument of a command, as explain.Argument writes it.
 const shellArgument = `(?:-- )?(?:\$'(?:\\.|[^'])*'|'[^']*'|"[^"]*"|\\.|[^\s'",;])+`
 
-// commandsWithButtons finds the commands in the advice that the console shares with lockctl.
-var commandsWithButtons = []struct {
-	command *regexp.Regexp
-	button  string
-}{
+// breakCommands finds the breaks in the advice that the console shares with lockctl.
+var breakCommands = []rewording{
 	{regexp.MustCompile(`(?:run|use) lockctl break --now --fence \d+(?: ` + shellArgument + `)?|(?:add|use) --now`), "press Break now"},
 	{regexp.MustCompile(`(?:run|use) lockctl break --fence \d+(?: ` + shellArgument + `)?`), "press Break"},
-	{regexp.MustCompile(`run lockctl forget ` + shellArgument), "press Forget on the page of hosts"},
 }
 
-// withButtons rewords advice so that it names buttons. A viewer who lacks them is sent to an operator.
-func withButtons(advice string, hasButtons bool) string {
+// otherCommands finds the other commands for which the console has a button or a page. These texts say who has the button.
+var otherCommands = []rewording{
+	{regexp.MustCompile(`run lockctl forget --silent-for 1d to clear all hosts`), "press Forget on the page of hosts, beside the hosts"},
+	{regexp.MustCompile(`(?:run|free its locks with) lockctl forget ` + shellArgument), "press Forget on the page of hosts"},
+	{regexp.MustCompile(`see lockctl pauses; lockctl resume ends a grant stop or a drain`), "the first page lists them, and an operator can press Resume there"},
+	{regexp.MustCompile(`run lockctl resume --node ` + shellArgument), "an operator can press Resume on the first page"},
+	{regexp.MustCompile(`see lockctl orders; lockctl \w*thaw \d+ ends it`), "an administrator can press Thaw on the first page"},
+	{regexp.MustCompile(`lockctl locks shows the name of the lock`), "the page of locks has that hold"},
+	{regexp.MustCompile(`see lockctl hosts; `), ""},
+}
+
+// A rewording replaces a command in a piece of advice.
+type rewording struct {
+	command *regexp.Regexp
+	text    string
+}
+
+// withButtons rewords advice so that it names buttons. A viewer who may not break the hold is sent to an operator.
+func withButtons(advice string, mayBreak bool) string {
 	who := "ask an operator to "
-	if hasButtons {
+	if mayBreak {
 		who = ""
 	}
-	for _, c := range commandsWithButtons {
-		advice = c.command.ReplaceAllLiteralString(advice, who+c.button)
+	for _, c := range breakCommands {
+		advice = c.command.ReplaceAllLiteralString(advice, who+c.text)
+	}
+	for _, c := range otherCommands {
+		advice = c.command.ReplaceAllLiteralString(advice, c.text)
 	}
 	return advice
 }

@@ -213,20 +213,22 @@ func (c *Console) withJobs(v verdict, p *page) verdict {
 		return v
 	}
 	all, bad := p.state.trouble, p.troubledJobs()
-	var text string
+	text, do := "", `See "Jobs that need attention" on the first page.`
 	switch {
 	case p.state.troubleErr != nil:
-		text = "the results of its jobs are not known"
+		text, do = "the results of its jobs are not known", "See lockctl jobs --check."
 	case len(bad) == 1:
 		text = "the job " + shortName(transport.FromUTF8(bad[0].Lock)) + " needs attention"
 	case len(bad) > 1 && all.Next == "":
 		text = fmt.Sprint(len(bad), " jobs need attention")
-	case all.Next != "" || len(all.Forgotten) > 0:
+	case all.Next != "":
 		text = "many jobs need attention"
+	case len(all.Forgotten) > 0: // no page lists these
+		text, do = "many jobs need attention", "See lockctl jobs --check."
 	default:
 		return v
 	}
-	v.Amber, v.Line = true, api.Problem{Text: "The cluster works, but " + text + ".", Do: "See lockctl jobs --check."}
+	v.Amber, v.Line = true, api.Problem{Text: "The cluster works, but " + text + ".", Do: do}
 	return v
 }
 
@@ -260,6 +262,7 @@ func (c *Console) job(ctx context.Context, p *page) any {
 			}
 			b.Run = p.run(p.Query, &run)
 			if !p.Who.ReadsOutputOf(r.UserName(), r.Proven) {
+				b.Refusal = p.outputRefusal(r.UserName())
 				return errOthersRun
 			}
 			return nil
@@ -268,12 +271,25 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	case errors.Is(err, history.ErrNoRun):
 		b.Refusal = "The history has no such run."
 	case errors.Is(err, errOthersRun):
-		b.Refusal = "Only the job's user and administrators may read its output. Open the console with lockctl console, or sign in."
 	case err != nil:
 		b.Refusal = "Cannot read the output: " + err.Error() + "."
 	}
 	b.Text = explain.OutputText(b.Output)
 	return b
+}
+
+// outputRefusal tells a viewer who may not read the output of a user's run how to get it.
+func (p *page) outputRefusal(user string) string {
+	const rule = "Only the job's user and administrators may read its output. "
+	switch {
+	case p.Who.User == "" && p.FromProgram:
+		return rule + "Start lockctl console with a key or a token."
+	case p.Who.User == "":
+		return rule + "Open the console with lockctl console, or sign in."
+	case p.Who.ReadsOutputOf(user, false):
+		return rule + "Your name is not proven, so start lockctl console with a token, or on a host with a node."
+	}
+	return fmt.Sprintf("%sYou are %s, so ask %s or an administrator.", rule, shortName(p.Who.User), shortName(user))
 }
 
 // failedCall returns the call without a run that a link of runURL names, or nil. Some calls are only in the table, and
@@ -334,7 +350,7 @@ func (p *page) namedJob(j api.Job, part string) jobRow {
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
 	r := jobRow{Job: j, Name: name, URL: jobURL(name, ""), Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
-	r.Dismiss = p.dismissButton(j)
+	r.Dismiss, r.Stuck = p.dismissButton(j), p.Advice(j.Stuck)
 	fault := func(f api.OpenFailure) *runRow {
 		row := p.run(name, &f.Last)
 		row.Outcome = explain.Failure(f.Last)

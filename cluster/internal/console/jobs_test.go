@@ -35,7 +35,7 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 	first := s.logged("ann", "nightly", "<script>\x1b]0;title\a\xff", 3)
 	s.logged("ann", "nightly", "second", 4)
 	s.logged("ann", "hr/pay", "hidden", 1)
-	s.check("/console/hosts", "", "verdict amber", "the job nightly needs attention")
+	s.check("/console/hosts", "", "verdict amber", "the job nightly needs attention", "on the first page", "!lockctl jobs")
 	s.check("/", "", "Jobs that need attention", ">nightly<", "exit 4", "!backup", "!hr/pay")
 	s.check("/console/jobs", "", ">nightly<", `class="failed"`, `class="failed"`, "2 of the last 2 runs failed", ">backup<", `class="succeeded"`, "!hr/pay")
 	s.check("/console/jobs?show=failed", "", ">nightly<", "!backup")
@@ -44,6 +44,23 @@ func TestPagesShowFailedJobsAndTheirOutputAsText(t *testing.T) {
 	s.check("/console/job?name=nightly", ann, "exit 4", "second")
 	s.check(fmt.Sprint("/console/job?name=nightly&fence=", first), ann, `&lt;script&gt;\x1b]0;title\a\xff`, "!<script>", "!\x1b")
 	s.check("/console/job?name=hr/pay", ann, "no such run", "!/hidden")
+}
+
+func TestRefusedOutputAdvisesNoSecondSignIn(t *testing.T) {
+	s := serve(t)
+	s.Backdate(time.Hour)
+	s.logged("bob", "a", "text", 1)
+	s.check("/console/job?name=a", s.Token(keys.Operator), "You are ann, so ask bob or an administrator.", "!or sign in")
+}
+
+func TestListsTellOpenFailuresFromPastOnes(t *testing.T) {
+	s := serve(t)
+	s.Backdate(time.Hour)
+	s.logged("ann", "nightly", "text", 1)
+	s.check("/", "", `data-label="Last result"><a href="./console/job?name=nightly&amp;fence=`, ">failed</a>", " ago")
+	s.logged("ann", "nightly", "text", 0)
+	s.check("/console/jobs?show=failed", "", "even if a later run has succeeded", ">nightly</a></td>", "exit 0", "1 of the last 2 runs failed")
+	s.check("/console/jobs", "", "!even if a later run")
 }
 
 func TestPagesAndRoutesAgreeOnPoolsAndMovedJobs(t *testing.T) {

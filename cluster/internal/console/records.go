@@ -17,6 +17,8 @@ const inputTime = "2006-01-02T15:04"
 // historyFilter has the fields of the form above a lock's history.
 type historyFilter struct {
 	Lock, Job, Since, Until, Last, Show string
+
+	Flaws []string // why the page does not show the period that the viewer has asked for
 }
 
 // Narrows reports whether the filter leaves out records of its period.
@@ -24,15 +26,14 @@ func (f historyFilter) Narrows() bool { return f.Job != "" || f.Show == "failed"
 
 func (p *page) jobPart() string { return strings.TrimSpace(p.params.Get("job")) }
 
-// moment returns the time in a parameter, or 0.
-func (p *page) moment(param string) int64 {
-	text := p.params.Get(param)
+// moment returns the time in a field, or 0.
+func (f *historyFilter) moment(text string, zone *time.Location) int64 {
 	if text == "" {
 		return 0
 	}
-	at, err := time.ParseInLocation(inputTime, text, p.zone)
+	at, err := time.ParseInLocation(inputTime, text, zone)
 	if err != nil {
-		p.noteOnce("The filter ignores " + shortName(text) + ", which is not a time such as 2030-01-31T23:00.")
+		f.Flaws = append(f.Flaws, "The filter ignores "+shortName(text)+", which is not a time such as "+time.Now().In(zone).Format(inputTime)+".")
 		return 0
 	}
 	return max(at.UnixMilli(), 1)

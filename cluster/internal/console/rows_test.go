@@ -187,7 +187,7 @@ func TestAHistoryOfThirtyDaysCanBeReadAndSearched(t *testing.T) {
 	}
 	s.checkRows(page+"&since="+at(507)+"&until="+at(400), run, 60)
 	s.check(page+"&job=import&show=failed", "", `name="show" value="failed"`, "No record in this time matches")
-	s.check(page+"&since=soon&before=x&waiters=-5", "", "The filter ignores soon")
+	s.check(page+"&since=soon&before=x&waiters=-5", "", "Filter</button>", "The filter ignores soon")
 	s.check(page+"&since="+at(1)+"&until="+at(900), "", "No records in this time")
 	s.check("/console/search?q=ANCI", "", "used earlier", ">ancient<", "job Archive")
 	s.checkRows("/console/search?q=ann", run, 401)
@@ -361,4 +361,18 @@ func TestAStopThatSparesAStepIsNotItsReason(t *testing.T) {
 	if got := s.reasons("/console/lock?name=lic"); !maps.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestHistoryNamesItsBeginningOnlyWhereItBegins(t *testing.T) {
+	s := serve(t)
+	s.Backdate(10 * time.Hour)
+	s.runNamed("db", "import", 0)
+	s.Advance(9 * time.Hour)
+	s.runNamed("db", "import", 0)
+	at := func(hours time.Duration) string { return time.Now().Add(hours * time.Hour).Format("2006-01-02T15:04") }
+	const page, begins = "/console/lock?name=db&since=", "Nothing is known of this period before"
+	s.check(page+at(-5), "", "!"+begins, "!is empty")
+	s.check(page+at(5), "", "!"+begins, "Filter</button>", "The period is empty")
+	s.check(page+at(-2)+"&until="+at(-4), "", "!"+begins, "Filter</button>", "The period is empty")
+	s.check(page+at(-20), "", begins)
 }

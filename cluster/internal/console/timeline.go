@@ -91,7 +91,8 @@ type pastRow struct {
 
 func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	name, lengths := p.choose("last", "24h", windowNames...)
-	when := period{since: p.moment("since"), until: p.moment("until"), length: windows[name]}
+	filter := historyFilter{Lock: p.Query, Job: p.jobPart(), Since: p.params.Get("since"), Until: p.params.Get("until"), Last: name}
+	when := period{since: filter.moment(filter.Since, p.zone), until: filter.moment(filter.Until, p.zone), length: windows[name]}
 	q := history.Query{Lock: []byte(p.Query), JobPart: []byte(p.jobPart())}
 	x, ok := c.past(ctx, p, q, when)
 	if !ok {
@@ -102,8 +103,12 @@ func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	}
 	t := &timeline{Windows: lengths, Cut: !x.Done, now: x.Now, Zone: p.time(x.Now).Format("MST")}
 	t.from, t.to = when.bounds(x.Now)
+	if t.from < t.to {
+		t.skipUnknownStart(p, x)
+	} else {
+		filter.Flaws = append(filter.Flaws, "The period is empty, because it begins in the future, or not before its end. Choose an earlier beginning.")
+	}
 	t.from = min(t.from, t.to-1000)
-	t.skipUnknownStart(p, x)
 	var holds []*history.Record
 	for i := range x.records {
 		r := &x.records[i]
@@ -117,10 +122,8 @@ func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	t.drawLanes(p, holds, int(x.Slots))
 	t.drawQueue(p, x.records)
 	t.drawTicks(p)
-	var show string
-	show, t.Filters = p.choose("show", "all", "all", "failed")
-	t.Filter = historyFilter{Lock: p.Query, Job: p.jobPart(), Since: p.params.Get("since"), Until: p.params.Get("until"), Last: name, Show: show}
-	q.Failed = show == "failed"
+	filter.Show, t.Filters = p.choose("show", "all", "all", "failed")
+	t.Filter, q.Failed = filter, filter.Show == "failed"
 	t.Records, ok = c.records(ctx, p, q, when)
 	if !ok {
 		return nil
@@ -145,7 +148,7 @@ func (t *timeline) skipUnknownStart(p *page, x extract) {
 		}
 	}
 	if t.x(known) >= 1 {
-		t.from, t.Begins = min(known, t.to-1000), p.time(known).Format("Jan 2 15:04")
+		t.from, t.Begins = known, p.time(known).Format("Jan 2 15:04")
 	}
 }
 

@@ -231,11 +231,12 @@ func operatorBreaksSixSlowJobs(f farm) {
 	f.press("Break quick")
 	f.awaitResult("quick is free; its job has ended")
 	for i := range 6 {
-		f.awaitResult(fmt.Sprint("slow", i, " is still held: its job has at most "))
+		f.awaitResult(fmt.Sprint("slow", i, " is still held: its job should be gone within "))
 	}
-	if f.shows("does not answer.") || f.shows("at most 4m") {
+	if f.shows("does not answer.") || f.shows("within 4m") || f.shows("within 4 min") {
 		f.t.Error("the page has lost the node, or counts the failover time as the job's")
 	}
+	f.await("broken by ann@127.0.0.1")
 	f.press("Break now slow0")
 	f.awaitResult("slow0 is free")
 }
@@ -250,7 +251,7 @@ func operatorStopsGrantsAndDismisses(f farm) {
 		f.open(path)
 		f.press(button)
 		f.awaitResult(button + ": There are no new grants")
-		f.shell("lockctl pauses | grep 'new disk'")
+		f.shell("lockctl pauses | grep 'new disk' | grep -F ann@127.0.0.1")
 		f.press("Resume")
 		f.eventually("! lockctl pauses | grep 'new disk'")
 	}
