@@ -15,7 +15,7 @@ import (
 var callGoals = []string{
 	"call sync-of-device", "call sync-of-device-fails", "call sync-of-all", "call sync-of-all-fails",
 	"call switch-fails", "call locate-fails", "call watch-doubts", "call checkpoint-fails", "call checkpoint-hangs", "call waiter-syncs",
-	sparedStep, "call outer-pause", "call podman-stop", "call sudo-kills", "call gossip-of-death", "call cut-short",
+	sparedStep, cancelledStep, "call outer-pause", "call podman-stop", "call sudo-kills", "call gossip-of-death", "call cut-short",
 }
 
 // judgeEvidence checks that a command which frees locks rests on a call that has succeeded. It sees the holds as they

@@ -314,7 +314,7 @@ var stayExcuses = []excuse{
 
 func allExcuses() []excuse {
 	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, endingExcuses, daemonExcuses, stayExcuses,
-		cancelExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses, capExcuses, repeatExcuses, newestExcuses, delayExcuses, engineExcuses, survivorExcuses,
+		cancelExcuses, orphanExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses, capExcuses, repeatExcuses, newestExcuses, delayExcuses, engineExcuses, survivorExcuses,
 		unseenHoldExcuses, unseenEndExcuses, alarmExcuses)
 	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.CompactFunc(all, func(a, b excuse) bool { return a.words == b.words })

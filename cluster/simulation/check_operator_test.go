@@ -32,9 +32,8 @@ func newOperatorHistory() operatorHistory {
 	}
 }
 
-// judgeCommands is called before the judge sees the events of the entry.
-func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) {
-	var cancelled []schema.Ticket
+// judgeCommands is called before the judge sees the events of the entry. It returns the waiters that an operator has cancelled.
+func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) (cancelled []schema.Ticket) {
 	for i, p := range e.Proposals {
 		f.reached["command "+reflect.TypeOf(p.Command).Name()] = true
 		result := o.Results[i]
@@ -61,8 +60,8 @@ func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) 
 			f.noteUnscheduled(c, result.Locks)
 		}
 	}
-	f.judgeCancelled(m, cancelled, o.Events)
 	f.judgeExtensions(m)
+	return cancelled
 }
 
 func (h *holdFate) isUnder(c schema.Reclaim) bool {
@@ -111,18 +110,21 @@ var isReclaimed = excuse{lockctlPage, "whose failover time has passed", func(j *
 	return h.cause == schema.CauseFailover && j.failover && j.wasSilentForTerm() && r.latest.Equal(time.Now()) && hadHeadStart
 }}
 
-// judgeCancelled wants exactly the chosen waiters out of the queues.
+// judgeCancelled wants exactly the chosen waiters, and the steps of ended jobs, out of the queues.
 func (f *fates) judgeCancelled(m *fsm.Machine, chosen []schema.Ticket, events []schema.Event) {
 	for _, e := range events {
 		p := f.processOf(e.Process)
 		if p == nil || e.Cause != schema.CauseCancelled {
 			continue
 		}
+		goal := "cause " + e.Cause.String()
 		if !slices.Contains(chosen, e.Ticket) {
-			f.fail(p.job.lock, "NOT RUN: %s is cancelled, although no operator has chosen it", p.job)
+			goal = cancelledStep
+			f.demandExcuse(orphanExcuses, p.job, p.job.hold(), "NOT RUN: %s is cancelled, although no operator has chosen it", p.job)
 		}
-		f.reached["cause "+e.Cause.String()], f.dropped[p.job.task] = true, time.Now()
+		f.reached[goal], f.dropped[p.job.task] = true, time.Now()
 	}
+	f.judgeOrphans(m, events)
 	if len(chosen) == 0 {
 		return
 	}
@@ -133,7 +135,7 @@ func (f *fates) judgeCancelled(m *fsm.Machine, chosen []schema.Ticket, events []
 	}
 }
 
-// isDropped reports whether lockctl cancel has ended the job's wait.
+// isDropped reports whether lockctl cancel, or the end of its enclosing job, has ended the job's wait.
 func (j *fateJob) isDropped() bool { return !j.host.dropped[j.task].IsZero() }
 
 // ignoresCancel reports whether a cancelled job has no excuse to wait or to begin.

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func init() {
@@ -22,7 +23,25 @@ func init() {
 			func(s *scene) { s.outer.lock = "b" }, func(s *scene) { s.outer.hold().ended = ago(70) }, func(s *scene) { s.request.FailOnDeadlock = false }),
 		near("fail instead of waiting in a", "priority", all(refused(client.ErrDeadlock), overtakesInnerCall),
 			func(s *scene) { s.request.Priority = 0 }, func(s *scene) { s.rival.began = ago(70) }, func(s *scene) { s.rival.outer.lock = "c" }),
+		near("The steps are cancelled", "", all(isStep, outerEnds(schema.CauseBroken)),
+			outerEnds(schema.CauseOwner), func(s *scene) { s.outer.hold().Locks = s.locks() }, func(s *scene) { s.outer = nil }),
+		near("The steps are cancelled", "", all(isStep, outerEnds(schema.CauseOwner), func(s *scene) { s.outer.cutShort = true }),
+			func(s *scene) { s.outer.hold().over = false }, func(s *scene) { s.outer.hold().succeeded = true }),
+		near("The step has not failed", "", all(isStep, cutShort, func(s *scene) { s.began, s.vanished = time.Time{}, ago(5) }),
+			outerEnds(schema.CauseOwner), func(s *scene) { s.cutShort = false }, func(s *scene) { s.began = ago(9) }, func(s *scene) { s.outer = nil }),
 	)
+}
+
+func isStep(s *scene) {
+	rivalHolds("", "b")(s)
+	s.outer = s.rival
+}
+
+func outerEnds(cause schema.Cause) change {
+	return func(s *scene) {
+		h := s.outer.hold()
+		h.causes, h.ended, h.over = map[schema.Cause]time.Time{cause: ago(10)}, ago(10), true
+	}
 }
 
 func reclaimed(first, latest float64) change {
