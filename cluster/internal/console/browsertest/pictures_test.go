@@ -60,7 +60,7 @@ func takePictures(t *testing.T, browser context.Context) {
 	inventJobs(n)
 	inventFarm(n)
 
-	b.picture("console.png", "/", "light", 1000, 1184)
+	b.picture("console.png", "/", "light", 1000, 1170)
 	b.picture("console-jobs.png", "/console/jobs", "light", 1200, 540)
 	b.picture("console-phone.png", "/", "dark", 375, 655)
 	b.picture("console-lock.png", "/console/lock?name=gpu", "dark", 1000, 860)
@@ -177,7 +177,7 @@ func (b *tab) picture(name, path, theme string, width, height int64) {
 	b.do(chromedp.EmulateViewport(width, height))
 	b.open(path)
 	b.await("Signed in")
-	eval[bool](b, `document.getElementById("session").textContent = "Sign out", true`)
+	eval[bool](b, `showSession = () => {}, document.getElementById("session").textContent = "Sign out", true`) // the tab has no token
 	full, err := png.Decode(bytes.NewReader(run(b, chromedp.CaptureScreenshot())))
 	if err != nil {
 		b.t.Fatal(err)
