@@ -104,7 +104,7 @@ var overlapExcuses = []excuse{
 		return j.library && j.wrapper.dead && isUnseen
 	}},
 	closedTies,
-	{"guides/hosts.md", "If it is only cut off, its jobs without a failover time run beside the next ones", func(j *fateJob, h *holdFate) bool {
+	{"guides/stuck.md", "If it is only cut off, its jobs without a failover time run beside the next ones", func(j *fateJob, h *holdFate) bool {
 		return h.forgotten && (!j.failover || h.Pin.Pinned)
 	}},
 	{lockershPage, "That call ends with the outer job", func(j *fateJob, _ *holdFate) bool {
@@ -286,7 +286,7 @@ var stayExcuses = []excuse{
 	{guarantees, "The lock is reserved", func(j *fateJob, h *holdFate) bool {
 		return h.IsReservation() && j.reserves() && !j.undisturbed()
 	}},
-	{"guides/hosts.md", "tells the cluster that a host is down", func(j *fateJob, _ *holdFate) bool {
+	{"guides/stuck.md", "tells the cluster that a host is down", func(j *fateJob, _ *holdFate) bool {
 		hadNode := slices.Contains(j.host.nodeBoots, j.wrapper.kernel.boot.ID())
 		rebootUnseen := j.host.kernel != j.wrapper.kernel && (!hadNode || j.host.clone != nil)
 		return j.host.kernel == nil || rebootUnseen
