@@ -10,7 +10,7 @@ IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
 # The client has four layers. Each imports only from itself and from those below it:
 #
 #   _lock, _uses, _blocks, _barrier,            what the program wants; runs in the program's threads
-#   _decorator, _holders
+#   _decorator, _holders, _testing
 #   _children, _request, _tie, _outer, _terms   one thread for each request, which makes the cluster agree with that
 #   _search, _line, _idle, _connection          finding a server, and the wire protocol
 #   _config, _toml, _host, _threads, _times,    the configuration, and helpers
@@ -29,6 +29,7 @@ from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, RunFailed
 from ._holders import Holder, holders
 from ._lock import Lock, Reservation
 from ._terms import Choice, all_of, any_of
+from ._testing import _use_test_node  # noqa: F401 (for pytest_lockerd)
 
 __all__ = [
     "Busy",

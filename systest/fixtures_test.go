@@ -1,0 +1,122 @@
+package systest
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
+	"github.com/lockerd/lockerd/internal/test/testwait"
+)
+
+// fixtureProject fills a desk with the tests of the fixtures, and builds the package of the client in source into the
+// folder dist. The host's configuration names a server, and the test fails if anything connects to it.
+func fixtureProject(d *desk, source string) {
+	t := d.t
+	t.Helper()
+	server := must1(net.Listen("tcp", "127.0.0.1:0"))(t)
+	reached := make(chan bool, 1)
+	go func() {
+		conn, err := server.Accept()
+		if err == nil {
+			_, _ = conn.Close(), server.Close()
+		}
+		reached <- err == nil
+	}()
+	t.Cleanup(func() {
+		_ = server.Close() // it may be closed already
+		if <-reached {
+			t.Error("a test has reached the host's cluster")
+		}
+	})
+	must(t, os.WriteFile(d.path("client.toml"), fmt.Appendf(nil, "servers = [\"%s\"]\n", server.Addr()), 0o600))
+	d.shell().run(`cp "$1"/* .; mkdir tmp; "$2" dist 1.2.3 "$3"`,
+		must1(filepath.Abs("testdata/fixtures"))(t), must1(filepath.Abs("../scripts/dist-clients"))(t), filepath.Base(source)).expect(0, "")
+	d.env = append(d.env, "LOCKERD_CLIENT_CONFIG="+d.path("client.toml"), "REAL="+server.Addr().String(),
+		"LOCKERD_HTTP="+server.Addr().String(), "TMPDIR="+d.path("tmp"))
+}
+
+// leftByTestNodes lists the directories and the processes of a desk's test nodes, and of their clients.
+func leftByTestNodes(d *desk) []string {
+	left := must1(filepath.Glob(d.path("tmp/lockertest*")))(d.t)
+	for _, process := range must1(filepath.Glob("/proc/[0-9]*"))(d.t) {
+		command, _ := os.ReadFile(process + "/cmdline") // the process may have ended
+		if !strings.HasPrefix(string(command), "lockerd\x00") && !strings.HasPrefix(string(command), "lockersh\x00") {
+			continue
+		}
+		env, _ := os.ReadFile(process + "/environ")
+		if slices.Contains(strings.Split(string(env), "\x00"), "TMPDIR="+d.path("tmp")) {
+			left = append(left, process)
+		}
+	}
+	return left
+}
+
+// expectNoNodeIsLeft checks that the earlier tests have left nothing. Then it runs a test that hangs, and kills it:
+// first alone, and then with its process group.
+func expectNoNodeIsLeft(d *desk, hangingTest string) {
+	d.t.Helper()
+	nothingIsLeft := func() error { return matches(strings.Join(leftByTestNodes(d), " "), "^$") }
+	testwait.Within(d.t, time.Minute, "the end of the earlier tests", nothingIsLeft)
+	for _, wholeGroup := range []bool{false, true} {
+		sh := d.shell()
+		sh.attr.Setpgid = wholeGroup
+		run := sh.start("export HANG=1; exec " + hangingTest)
+		testwait.Within(d.t, time.Minute, "the test has its lock", func() error { return os.Remove(d.path("hanging")) })
+		if left := leftByTestNodes(d); len(left) < 2 {
+			d.t.Fatalf("the running test has %q, want a directory and a process", left)
+		}
+		run.kill()
+		testwait.Within(d.t, time.Minute, "the node ends", nothingIsLeft)
+	}
+}
+
+func TestFixtureForPytest(t *testing.T) {
+	t.Parallel()
+	d := pythonDesk(t, "setuptools, wheel, pip, pytest")
+	fixtureProject(d, "../client/python")
+	d.env = append(d.env, "PYTHONPATH="+d.path("dist/lockerd-1.2.3-py3-none-any.whl"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
+	const pytest = `"$PYTHON" -m pytest -q -W error `
+	d.expect(0, `\b8 passed`, `printf 'import early\npytest_plugins = ["pytest_lockerd"]\n' >conftest.py; `+pytest+"test_fixture.py")
+	// This run has the single file instead of the package.
+	expectNoNodeIsLeft(d, `env PYTHONPATH="$SOURCE:$SOURCE/src" PYTHONDONTWRITEBYTECODE=1 `+pytest+"-k is_killed")
+}
+
+func TestFixtureForNodeTest(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "node", "npm")
+	d := newDesk(t)
+	fixtureProject(d, "../client/node")
+	d.expect(0, "^$", "mkdir node_modules; tar -xzf dist/*.tgz; mv package node_modules/lockerd")
+	d.expect(0, `# pass 12\n# fail 0\n`, "node --test-reporter=tap fixture.test.mjs")
+	expectNoNodeIsLeft(d, "node fixture.test.mjs")
+}
+
+func TestFixtureForJUnit(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	needInterpreters(t, "javac")
+	jars := []string{".", "dist/lockerd-1.2.3.jar"}
+	for name := range strings.FieldsSeq(`junit-jupiter-api junit-jupiter-engine junit-platform-commons junit-platform-console
+		junit-platform-engine junit-platform-launcher junit-platform-reporting apiguardian-api opentest4j picocli`) {
+		jar := "/usr/share/java/" + name + ".jar"
+		if _, err := os.Stat(jar); err != nil {
+			testenv.Missing(t, "Debian's junit5")
+		}
+		jars = append(jars, jar)
+	}
+	d := newDesk(t)
+	fixtureProject(d, "../client/java")
+	d.env = append(d.env, "CLASSPATH="+strings.Join(jars, ":"))
+	const junit = "java -XX:-UsePerfData -XX:TieredStopAtLevel=1 org.junit.platform.console.ConsoleLauncher --disable-ansi-colors "
+	const parallel = " --config junit.jupiter.execution.parallel."
+	d.expect(0, "^$", "javac -encoding UTF-8 -d . *.java")
+	d.expect(0, `\b6 tests successful`, junit+"-c FixtureTest"+parallel+"enabled=true"+parallel+"config.strategy=fixed"+parallel+"config.fixed.parallelism=4")
+	expectNoNodeIsLeft(d, junit+"-m FixtureTest#isKilled")
+}
