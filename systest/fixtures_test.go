@@ -82,7 +82,8 @@ func TestFixtureForPytest(t *testing.T) {
 	fixtureProject(d, "../client/python")
 	d.env = append(d.env, "PYTHONPATH="+d.path("dist/lockerd-1.2.3-py3-none-any.whl"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
 	const pytest = `"$PYTHON" -m pytest -q -W error `
-	d.expect(0, `\b8 passed`, `printf 'import early\npytest_plugins = ["pytest_lockerd"]\n' >conftest.py; `+pytest+"test_fixture.py")
+	d.saveExamples(pythonPage, "mailer.py", "conftest.py", "test_mailer.py")
+	d.expect(0, `\b10 passed`, "echo import early >>conftest.py; "+pytest)
 	// This run has the single file instead of the package.
 	expectNoNodeIsLeft(d, `env PYTHONPATH="$SOURCE:$SOURCE/src" PYTHONDONTWRITEBYTECODE=1 `+pytest+"-k is_killed")
 }
@@ -94,6 +95,8 @@ func TestFixtureForNodeTest(t *testing.T) {
 	d := newDesk(t)
 	fixtureProject(d, "../client/node")
 	d.expect(0, "^$", "mkdir node_modules; tar -xzf dist/*.tgz; mv package node_modules/lockerd")
+	d.saveExamples(nodePage, "outbox.mjs", "outbox.test.mjs")
+	d.expect(0, `# pass 2\n# fail 0\n`, "node --test --test-reporter=tap outbox.test.mjs")
 	d.expect(0, `# pass 12\n# fail 0\n`, "node --test-reporter=tap fixture.test.mjs")
 	expectNoNodeIsLeft(d, "node fixture.test.mjs")
 }
@@ -116,7 +119,8 @@ func TestFixtureForJUnit(t *testing.T) {
 	d.env = append(d.env, "CLASSPATH="+strings.Join(jars, ":"))
 	const junit = "java -XX:-UsePerfData -XX:TieredStopAtLevel=1 org.junit.platform.console.ConsoleLauncher --disable-ansi-colors "
 	const parallel = " --config junit.jupiter.execution.parallel."
+	d.saveExamples(javaPage, "Mailer.java", "MailerTest.java")
 	d.expect(0, "^$", "javac -encoding UTF-8 -d . *.java")
-	d.expect(0, `\b6 tests successful`, junit+"-c FixtureTest"+parallel+"enabled=true"+parallel+"config.strategy=fixed"+parallel+"config.fixed.parallelism=4")
+	d.expect(0, `\b8 tests successful`, junit+"-c FixtureTest -c MailerTest"+parallel+"enabled=true"+parallel+"config.strategy=fixed"+parallel+"config.fixed.parallelism=4")
 	expectNoNodeIsLeft(d, junit+"-m FixtureTest#isKilled")
 }

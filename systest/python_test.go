@@ -214,7 +214,7 @@ func TestPythonExamplesRunFromTheInstalledPackage(t *testing.T) {
 		"tables.py":   `^\[1, 2, 6\]\n$`,
 		"cache.py":    `^holding /data/cache.lock\n$`,
 	}
-	elsewhere := []string{"mailer.py"} // other tests run these
+	elsewhere := []string{"mailer.py", "conftest.py", "test_mailer.py"} // other tests run these
 	examples := codeBlocks(t, pythonPage, "python")
 	if len(examples) != len(outputs)+len(elsewhere) {
 		t.Fatalf("%s has %d examples in Python, and the tests know %d", pythonPage, len(examples), len(outputs)+len(elsewhere))
