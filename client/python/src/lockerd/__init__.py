@@ -4,7 +4,7 @@
         write_report(lock.fence)
 
 A lock has no time limit, and ends with the process that took it. The servers come from
-IPCLOCKER_HOST or client.toml. See docs/guides/clients.md.
+IPCLOCKER_HOST or client.toml. See docs/guides/python.md.
 """
 
 # The client has four layers. Each imports only from itself and from those below it:
