@@ -52,3 +52,16 @@ func TestWhyNamesTheJobsOfHoldersAndWaiters(t *testing.T) {
 		t.Errorf("got %q", text)
 	}
 }
+
+func TestFailedListsOnlyTheFailedStepsButCountsAll(t *testing.T) {
+	j := runWithSteps{run: api.Record{Fence: 1}, steps: []api.Record{{Fence: 2}, {Fence: 3, Failed: true}}, onlyFailed: true}
+	if list := j.records(); len(list) != 2 || list[1].Fence != 3 || !strings.HasPrefix(j.summary()[0], "Steps: 2. Failed: 1.") {
+		t.Errorf("got %+v and %q", list, j.summary())
+	}
+}
+
+func TestHiddenStepsAreNotDenied(t *testing.T) {
+	if got := (runWithSteps{filtered: true}).summary(); !strings.HasSuffix(got[0], "that you may see.") {
+		t.Errorf("got %q", got)
+	}
+}

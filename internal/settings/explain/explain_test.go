@@ -57,3 +57,12 @@ func TestOwnWaitersTakeOneLine(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestPauseOfAllLocksNamesNoPrefix(t *testing.T) {
+	var all api.Pause
+	all.Scope, all.By = api.ScopePrefix, "ann"
+	got := strings.Join(Lines(api.Why{Lock: "a", Paused: &api.Pauses{Pauses: []api.Pause{all}}}, func(string) bool { return false }), "\n")
+	if !strings.Contains(got, "ann has stopped the grants for all locks") {
+		t.Errorf("got %q", got)
+	}
+}
