@@ -19,9 +19,26 @@ type drains struct {
 	sites  schema.Sites
 }
 
-// holdBack asks originOf where an outer job runs. It spares a step only if each drain of the step also covers its job.
-// So a drained host without holds never gets one.
-func (d drains) holdBack(a *schema.Acquire, originOf func(schema.Outer) (schema.Origin, bool)) bool {
+// A runningJob is a hold that can spare its steps.
+type runningJob struct {
+	id schema.RequestID
+	at schema.Origin
+}
+
+// jobFinder is View.runningJob, or its results in a snapshot.
+type jobFinder func(schema.Fence) (_ runningJob, runs bool)
+
+// hasJob reports whether a request is a step of a running job that matches.
+func (find jobFinder) hasJob(a *schema.Acquire, match func(schema.Fence, schema.Origin) bool) bool {
+	job, runs := find(a.Within)
+	return runs && match(a.Within, job.at) || slices.ContainsFunc(a.Inside, func(o schema.Outer) bool {
+		job, runs := find(o.Fence)
+		return runs && job.id == o.ID && match(o.Fence, job.at)
+	})
+}
+
+// holdBack spares a step only if each drain of the step also covers its job. So a drained host without holds never gets one.
+func (d drains) holdBack(a *schema.Acquire, jobs jobFinder) bool {
 	own := d.sites.Covering(d.pauses, nil, a.Process.Origin())
 	switch {
 	case own == nil:
@@ -29,46 +46,49 @@ func (d drains) holdBack(a *schema.Acquire, originOf func(schema.Outer) (schema.
 	case d.format < formatSparedSteps:
 		return !a.Wants().Pass.Inner()
 	}
-	return !slices.ContainsFunc(a.Inside, func(job schema.Outer) bool {
-		at, runs := originOf(job)
-		return runs && subset(own, d.sites.Covering(d.pauses, nil, at))
-	})
+	return !jobs.hasJob(a, func(_ schema.Fence, at schema.Origin) bool { return subset(own, d.sites.Covering(d.pauses, nil, at)) })
 }
 
-// runningAt returns the origin of a hold whose job runs. A suspended or lingering hold has none.
+// runningJob describes a hold whose job runs. A suspended or lingering hold has none.
 // Nor does a hold without an ID count, because everybody could name it.
-func (m *View) runningAt(job schema.Outer) (_ schema.Origin, runs bool) {
-	c := m.finder().outerHold(job)
-	if c == nil || c.isPlaceless() || job.ID == (schema.RequestID{}) {
-		return schema.Origin{}, false
+func (m *View) runningJob(f schema.Fence) (_ runningJob, runs bool) {
+	c := m.holds.byKey.get(uint64(f))
+	if c == nil || c.isPlaceless() || c.hold.ID == (schema.RequestID{}) {
+		return runningJob{}, false
 	}
-	return c.hold.Process.Origin(), true
+	return runningJob{c.hold.ID, c.hold.Process.Origin()}, true
 }
 
-// awaitingJobs returns the results of runningAt that a snapshot needs. Its cost does not grow with the steps.
-func (m *View) awaitingJobs() map[schema.Outer]schema.Origin {
+// awaitingJobs returns the results of runningJob that a snapshot needs. Its cost does not grow with the steps.
+func (m *View) awaitingJobs() map[schema.Fence]runningJob {
 	if len(m.pauses) == 0 {
 		return nil
 	}
-	jobs := make(map[schema.Outer]schema.Origin)
-	for job := range m.deadlocks.inner {
-		at, runs := m.runningAt(job)
+	jobs := make(map[schema.Fence]runningJob)
+	note := func(f schema.Fence) {
+		job, runs := m.runningJob(f)
 		if runs {
-			jobs[job] = at
+			jobs[f] = job
 		}
+	}
+	for job := range m.deadlocks.inner {
+		note(job.Fence)
+	}
+	for job := range m.within {
+		note(job)
 	}
 	return jobs
 }
 
 func (s *Snapshot) heldBackByDrain(a *schema.Acquire) bool {
-	return drains{s.format, s.pauses, s.sites}.holdBack(a, func(job schema.Outer) (schema.Origin, bool) {
-		at, runs := s.jobs[job]
-		return at, runs
+	return drains{s.format, s.pauses, s.sites}.holdBack(a, func(f schema.Fence) (runningJob, bool) {
+		job, runs := s.jobs[f]
+		return job, runs
 	})
 }
 
 func (m *View) heldBackByDrain(a *schema.Acquire) bool {
-	return len(m.pauses) > 0 && drains{m.format, m.pauses, m.sites}.holdBack(a, m.runningAt)
+	return len(m.pauses) > 0 && drains{m.format, m.pauses, m.sites}.holdBack(a, m.runningJob)
 }
 
 // Spares reports whether no drain holds back the waiter with this ticket.
@@ -89,10 +109,8 @@ func coversAll(scope schema.Scope, name string) bool {
 // heldBackByPause reports whether the pause of all locks applies to a request. Like any pause of locks, it admits guests.
 // It spares no job from before a recovery, because it then guards against holds that the table has lost.
 func (m *View) heldBackByPause(a *schema.Acquire) bool {
-	return m.drainsAll() && a.Parent() == 0 && !slices.ContainsFunc(a.Inside, func(job schema.Outer) bool {
-		_, runs := m.runningAt(job)
-		return runs && uint64(job.Fence) > m.floor
-	})
+	isRecent := func(job schema.Fence, _ schema.Origin) bool { return uint64(job) > m.floor }
+	return m.drainsAll() && a.Parent() == 0 && !jobFinder(m.runningJob).hasJob(a, isRecent)
 }
 
 // heldBack reports whether a request must stay out of the queues, so that the steps behind it can be granted.
@@ -105,10 +123,16 @@ func (m *View) mustStandAside(w *schema.Wait) bool {
 
 // pausedForSteps is paused for a request that is not held back.
 func (m *View) pausedForSteps(name string) bool {
+	return m.settled != 0 || len(m.pauses) > 0 && m.pausedByName(name)
+}
+
+// pausedByName reports whether a lock is under a pause that spares no step.
+func (m *View) pausedByName(name string) bool {
+	pauses := m.pauses
 	if m.drainsAll() {
-		return m.settled != 0 || m.pauses[1:].Covering([]string{name}, "") != nil
+		pauses = pauses[1:]
 	}
-	return m.paused(name)
+	return pauses.Covering([]string{name}, "") != nil
 }
 
 // hasMoved reports whether a changed hold may spare other steps than before.
@@ -119,7 +143,7 @@ func hasMoved(old, h *schema.Hold) bool {
 // recheckSteps follows the begin, the end or the move of a hold.
 func (m *Machine) recheckSteps(h *schema.Hold) {
 	if len(m.pauses) > 0 && m.format >= formatSparedSteps {
-		m.unplaced = append(m.unplaced, m.deadlocks.inner[h.AsOuter()]...)
+		m.unplaced = append(append(m.unplaced, m.deadlocks.inner[h.AsOuter()]...), m.within[h.Fence]...)
 	}
 }
 

@@ -34,6 +34,17 @@ func (m *View) implyPart(a *schema.Acquire) bool {
 	return false
 }
 
+// isImpliedPart reports whether implyPart has made a request. A client asks for an awaited hold only together with Replace.
+func (m *View) isImpliedPart(a *schema.Acquire) bool {
+	t := a.Wants()
+	return m.format >= formatImpliedParts && a.Awaited && !t.Replace && t.Pass.Inner()
+}
+
+// pausesPart reports whether a pause keeps a request for a part from one lock. It stops a step under a ticket like any other step.
+func (m *View) pausesPart(a *schema.Acquire, name string) bool {
+	return len(m.pauses) > 0 && m.isImpliedPart(a) && m.pausedByName(name)
+}
+
 // asPartOf returns a as a request for a part of h, with some of these names. h must be a guest that can be divided.
 func (m *View) asPartOf(a schema.Acquire, h *schema.Hold, names []string) (_ schema.Acquire, ok bool) {
 	if !h.ShowsTicket() || h.Notice == 0 || h.ID == (schema.RequestID{}) {

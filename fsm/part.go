@@ -91,7 +91,7 @@ func (m *Machine) freePart(a *schema.Acquire, name string) []uint32 {
 func (m *Machine) choosePart(a *schema.Acquire, blocked map[partQueue]bool, from schema.Contact) []string {
 	without := func(from schema.Contact) []string {
 		return chooseLocks(a, func(i int) bool {
-			return !blocked[partQueue{a.Parent(), a.Locks[i]}] && m.partFits(a, a.Locks[i], from)
+			return !blocked[partQueue{a.Parent(), a.Locks[i]}] && !m.pausesPart(a, a.Locks[i]) && m.partFits(a, a.Locks[i], from)
 		})
 	}
 	if locks := without(schema.Contacts); locks != nil || len(m.unrenewed) == 0 || m.format < formatParts {
@@ -183,6 +183,9 @@ func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) s
 	m.grantWaiters() // grants nothing here, but empties m.dirty
 	if locks != nil {
 		return grantedResult(m.grantPart(ask, a, locks, nil), owner, nil)
+	}
+	if NeededLock(&a, func(name string) bool { return m.pausesPart(&a, name) }) != "" {
+		owner = schema.OwnerPaused
 	}
 	m.respiteUnwanted(w)
 	m.want(&a)

@@ -9,8 +9,34 @@ import (
 
 // This file has the twin's rules for steps.
 
-// enclosing returns the fence of the last hold in Inside that exists.
+func (t *twin) confirmedWithin(a schema.Acquire) schema.Fence {
+	for _, h := range t.holds {
+		isOwn := h.UserName() == a.UserName() && h.Process.Host == a.Process.Host
+		if t.format >= 16 && h.Fence == a.Within && isOwn && !meet(h.Locks, a.Locks) && !slices.Contains(a.Inside, h.AsOuter()) {
+			return h.Fence
+		}
+	}
+	return 0
+}
+
+// addWithin makes some requests steps of a hold, mostly with its user and host. It takes no byte of the script.
+func (s *script) addWithin(a *schema.Acquire) {
+	holds := s.table.Snapshot().Holds()
+	if s.table.format < 16 || len(holds) == 0 || len(s.b)%7 > 2 {
+		return
+	}
+	h := holds[len(s.b)%len(holds)]
+	a.Within = h.Fence
+	if len(s.b)%7 > 0 && a.Process.Host != "" && h.Process.Host != "" {
+		a.User, a.Process.Host = h.UserName(), h.Process.Host
+	}
+}
+
+// enclosing returns the fence of the last hold in Inside that exists, or else that of Within.
 func (t *twin) enclosing(a schema.Acquire) (fence schema.Fence) {
+	if t.hold(a.Within) != nil {
+		fence = a.Within
+	}
 	for _, o := range a.Inside {
 		if t.format >= 16 && slices.ContainsFunc(t.holds, func(h schema.Hold) bool { return h.AsOuter() == o }) {
 			fence = o.Fence
@@ -22,7 +48,7 @@ func (t *twin) enclosing(a schema.Acquire) (fence schema.Fence) {
 // hasJob reports whether the request is a step of a running job that matches.
 func (t *twin) hasJob(a schema.Acquire, match func(schema.Hold) bool) bool {
 	return slices.ContainsFunc(t.holds, func(h schema.Hold) bool {
-		return slices.Contains(a.Inside, h.AsOuter()) && h.ID != (schema.RequestID{}) && h.Suspended == nil && !h.IsReserved() && match(h)
+		return (slices.Contains(a.Inside, h.AsOuter()) || a.Within == h.Fence) && h.ID != (schema.RequestID{}) && h.Suspended == nil && !h.IsReserved() && match(h)
 	})
 }
 
@@ -80,4 +106,10 @@ func (t *twin) cancelOrphans() {
 		}
 		t.amountCommand(c)
 	}
+}
+
+// pausesPart reports whether a pause keeps a step under a ticket from a lock.
+func (t *twin) pausesPart(a schema.Acquire, name string) bool {
+	unsettled := twin{format: t.format, pauses: t.pauses}
+	return t.format >= 16 && a.Awaited && !a.Terms.Replace && a.Terms.Pass.Inner() && unsettled.pausedForSteps(name)
 }

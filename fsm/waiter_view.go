@@ -27,7 +27,7 @@ func (m *View) DrainOf(a *schema.Acquire) *schema.Paused {
 // PauseOf returns a pause of locks without which a request cannot be granted, or nil.
 func (m *View) PauseOf(a *schema.Acquire) *schema.Paused {
 	pauses := m.pauses
-	if len(pauses) == 0 || a.Parent() != 0 { // no pause stops a part of a hold
+	if len(pauses) == 0 || a.Parent() != 0 && !m.isImpliedPart(a) { // no pause stops a guest
 		return nil
 	}
 	if m.drainsAll() && !m.heldBackByPause(a) { // the pause of all locks spares a step

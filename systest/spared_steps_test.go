@@ -20,6 +20,46 @@ func TestDrainAndPauseSpareTheStepsOfEachClient(t *testing.T) {
 	for _, file := range []string{nodeClient, "../client/python/lockerd.py", "../client/shell/lockerd.sh", "testdata/languages/steps.sh"} {
 		must(t, os.WriteFile(d.path(filepath.Base(file)), must1(os.ReadFile(file))(t), 0o600))
 	}
-	d.expect(0, `^lockersh\nnode\npython\nshell\nsubshell\n$`, "lockersh --lock nightly -- sh -e steps.sh")
+	d.expect(0, `^lockersh\nnode\npython\nreserve\nshell\nsubshell\n$`, "lockersh --lock nightly -- sh -e steps.sh")
 	d.expect(75, "drained", "lockersh --lock a --try true")
+}
+
+// Each holder runs stop.sh inside its hold, and then takes locks. No LOCKER_HOLDS names that hold.
+func TestDrainAndPauseSpareTheStepsOfEachHolder(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ needs, command, want string }{
+		"script": {"sh", `lockersh --lock job --for $$; sh stop.sh; lockersh --lock b --try --for $$; lockersh --lock c --try --for $$; echo nested
+			lockersh --lock job --release; lockersh --lock b --release; lockersh --lock c --release
+			lockersh --quiet --lock a --try true || echo outside`, "child\nnested\noutside\n"},
+		"node": {"node", "node steps.mjs", "child\nnested\noutside\n"},
+		"java": {"javac", "javac -d . Lockerd.java Nested.java && java Nested", "child\nnested\noutside\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := pythonDesk(t, "sys")
+			needInterpreters(t, c.needs)
+			node := start(t, farm.Options{}).Nodes[0]
+			d.use(node)
+			d.env = append(d.env, "LOCKERD_ADMIN="+node.Admin())
+			copyPrograms(t, d.dir, "stop.sh", "steps.mjs", "Nested.java")
+			must(t, os.WriteFile(d.path("lockerd.py"), must1(os.ReadFile("../client/python/lockerd.py"))(t), 0o600))
+			d.expect(0, "^"+c.want+"$", c.command)
+		})
+	}
+}
+
+func TestStepsFollowTheFateOfTheirJob(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.use(start(t, farm.Options{}).Nodes[0])
+	const begin = awaitFunction + `set +e; rm -f runs go last
+		lockersh --lock nightly --job nightly -- sh -c '
+			lockersh --lock lic --job first "touch runs; until [ -e go ]; do sleep 0.1; done" &
+			until [ -e runs ]; do sleep 0.1; done; lockersh --lock lic --job last touch last; wait' >/dev/null 2>&1 & job=$!
+		waits() { lockctl locks lic | grep -q waits; }; over() { ! lockctl locks | grep -q -e nightly -e lic; }; await waits
+		`
+	const failed = `; await over; lockctl jobs --failed --lock lic 2>&1 | grep -c FAILED; lockctl jobs --lock nightly 2>&1 | grep -c FAILED; ls last 2>/dev/null; true`
+	// The command outlives a killed lockersh, and keeps the lock. So it still needs its steps.
+	d.expect(0, "^0\n1\nlast\n$", begin+`kill -9 $job; wait $job 2>/dev/null; waits || echo cancelled; touch go`+failed)
+	d.expect(0, "^0\n1\n$", begin+`lockctl break nightly >/dev/null 2>&1`+failed)
 }

@@ -127,6 +127,10 @@ type Acquire struct {
 	// It is dropped below format 16.
 	HolderSeal Seal `json:",omitzero"`
 
+	// Within names the hold of the request's job. Unlike Inside, it does not say that the job waits for the request.
+	// It is dropped below format 16.
+	Within Fence `json:",omitempty"`
+
 	Job  Job  `json:",omitzero"`
 	Call Call `json:",omitzero"`
 	Yield

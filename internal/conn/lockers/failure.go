@@ -34,6 +34,9 @@ var (
 	// SetSecret gives the options, a *client.Options, the secret that proves their holds: see transport.Extras.
 	SetSecret func(options any, secret [16]byte)
 
+	// SetWithin names the hold of the job to which the options, a *client.Options, belong: see transport.Extras.
+	SetWithin func(options any, fence uint64)
+
 	// BeginTry makes the locker's questions a part of a try. They use the returned context, and the next Lock with
 	// the options, a *client.Options, has only the time that is left at the call of end. The deadline is zero if the
 	// try has none.

@@ -4,6 +4,8 @@ lockctl pause '*' >/dev/null 2>&1
 lockersh --lock a --try echo lockersh
 node -e 'import("./lockerd.mjs").then(({ withLock }) => withLock("b", () => console.log("node"), { options: ["--try"] }))'
 "$PYTHON" -c 'import lockerd; lockerd.Lock("c", 0)(print)("python")'
+lockctl reserve f --reason test --try --for 1m >/dev/null
+echo reserve
 . ./lockerd.sh
 lockerd_lock -n d
 echo shell
