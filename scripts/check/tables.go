@@ -14,7 +14,6 @@ var portedPrograms = []string{"cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cm
 // TestTablesFitTheCheckout fails.
 var hiddenInputs = map[string]string{
 	"bench/libraries_test.go":                           "client/python client/node client/java",
-	"client/manual_test.go":                             "client/admin client/lockertest",
 	"cluster/internal/adminhttp/deploy_test.go":         "",
 	"cluster/internal/console/browsertest/desk_test.go": "cmd/lockerd cmd/lockctl cmd/lockersh",
 	"cluster/internal/nodetest/source.go":               "",
@@ -31,6 +30,7 @@ var hiddenInputs = map[string]string{
 	"jepsen/internal/run/patch_test.go":                 "",
 	"systest/election_test.go":                          "client",
 	"systest/planted_test.go":                           "",
+	"systest/services_test.go":                          "client client/lockertest",
 	"systest/upgrade_test.go":                           "",
 }
 
