@@ -34,7 +34,8 @@ func (h *holdFate) wasCutShort() bool {
 	}
 	isOver := h.over || h.Lingers()
 	wasKilled := h.job.cutShort || h.job.toldOfLoss || h.reportedDead
-	return h.endedBy(takingCauses...) || isOver && wasKilled && !h.succeeded
+	hasDied := isOver && wasKilled && !h.succeeded
+	return h.endedBy(takingCauses...) || hasDied
 }
 
 // orphanExcuses let the table cancel a waiter that no operator has chosen.
