@@ -83,7 +83,7 @@ func TestFixtureForPytest(t *testing.T) {
 	d.env = append(d.env, "PYTHONPATH="+d.path("dist/lockerd-1.2.3-py3-none-any.whl"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
 	const pytest = `"$PYTHON" -m pytest -q -W error `
 	d.saveExamples(pythonPage, "mailer.py", "conftest.py", "test_mailer.py")
-	d.expect(0, `\b10 passed`, "echo import early >>conftest.py; "+pytest)
+	d.expect(0, `\b11 passed`, "echo import early >>conftest.py; "+pytest)
 	// This run has the single file instead of the package.
 	expectNoNodeIsLeft(d, `env PYTHONPATH="$SOURCE:$SOURCE/src" PYTHONDONTWRITEBYTECODE=1 `+pytest+"-k is_killed")
 }
