@@ -108,7 +108,7 @@ func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
 	s.Apply(schema.Break{Locks: job.Locks, By: "ann", Wary: true})
 	s.Advance(4 * time.Second)
 	s.check(outcome, operator, "pending", "a is still held: its job should be gone within 16 s, including any time to kill it")
-	s.check("/console/lock?name=a", operator, "at most 16s left")
+	s.check("/console/lock?name=a", operator, "within 16s, including any time to kill it")
 	s.Advance(17 * time.Second)
 	s.check(outcome, operator, "stuck", "a is still held: end pid 7 on w1, or press Break now")
 	s.check("/console/lock?name=a", operator, "press Break now, and", "!--now", "!ask an operator")

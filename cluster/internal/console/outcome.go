@@ -130,7 +130,7 @@ func stillHeld(name string, h api.Hold) outcome {
 	case explain.Silent(h), explain.AwaitsWrites(h), h.Stranded:
 		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h), true))
 	case !e.Late && left > 0:
-		return outcomeOf(underWay, "%s is still held: its job should be gone within %v, including any time to kill it.", name, span(left))
+		return outcomeOf(underWay, "%s is still held: %s.", name, explain.GoneWithin(span(left).String()))
 	case h.PID == 0:
 		return outcomeOf(stuck, "%s is still held: end its job, or press Break now.", name)
 	}

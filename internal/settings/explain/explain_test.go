@@ -19,7 +19,7 @@ func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
 		"s; if it is down, an operator or administrator can run lockctl forget n":      {Doubt: silent, NeedsPerson: true, Ending: broken},
 		"pinned; if it is down, an operator or administrator can run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true, NeedsPerson: true},
 		"run lockctl break --now --fence 7 a":                                          {Doubt: silent, KeptFor: api.KeptForChild, NeedsPerson: true, Fence: 7, Lock: "a"},
-		"its job has at most 20s left":                                                 {Ending: broken},
+		"its job should be gone within 20s, including any time to kill it":             {Ending: broken},
 	} {
 		h.Host = "n"
 		got := Wait(h)
