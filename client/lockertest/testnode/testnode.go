@@ -87,7 +87,7 @@ func (n *Node) Environ() []string {
 	return []string{
 		"IPCLOCKER_HOST=" + n.addr, clientconfig.Variable + "=off",
 		"IPCLOCKER_PORT=", "IPCLOCKER_KEY_FILE=", "IPCLOCKER_TLS_CERT=", "IPCLOCKER_TLS_KEY=", "IPCLOCKER_TLS_CA=",
-		"LOCKERD_HTTP=127.0.0.1:0", // nothing listens there; by default, lockctl would ask the host's own node
+		"LOCKERD_HTTP=127.0.0.1:0", "LOCKERD_ADMIN=/dev/null/admin.sock", // by default, lockctl would use the host's own node
 	}
 }
 
