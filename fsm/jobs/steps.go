@@ -15,15 +15,18 @@ const formatKilledSteps = 16
 // killedTogether is the longest time between the end of a job, and that of a step which was killed with it.
 const killedTogether = schema.Millis(30_000)
 
-// stopStatuses are the exit statuses after SIGHUP, SIGINT, SIGKILL and SIGTERM. Other signals are the step's own fault.
-var stopStatuses = []uint8{129, 130, 137, 143}
+// isStopStatus is true after SIGHUP, SIGINT, SIGKILL and SIGTERM. Other signals are the step's own fault.
+func isStopStatus(status uint8) bool {
+	return status == 129 || status == 130 || status == 137 || status == 143
+}
 
 // killedIn returns the fence of the run's job if the run is a step that was stopped from outside, and else 0.
 func (r *Run) killedIn() schema.Fence {
 	status, known := r.Exit.Status()
 	endedItself := r.Cause == schema.CauseOwner || r.Cause == schema.CauseProcessGone
-	wasStopped := known && slices.Contains(stopStatuses, status) || !known && r.Cause == schema.CauseProcessGone
-	if endedItself && wasStopped {
+	hasVanished := !known && r.Cause == schema.CauseProcessGone
+	wasStopped := known && isStopStatus(status)
+	if hasVanished || endedItself && wasStopped {
 		return r.within
 	}
 	return 0
