@@ -32,10 +32,16 @@ func (r *Run) killedIn() schema.Fence {
 	return 0
 }
 
+// reportsKill reports whether the run's client has lived to report a SIGKILL. A kill of a whole job would have ended the client too.
+func (r *Run) reportsKill() bool { return r.Cause == schema.CauseOwner && r.Exit == schema.Exited(137) }
+
 func (r *Run) isCutShort() bool { return r.Fence != 0 && r.Job.IsCutShort(r.Cause, r.Exit) }
 
 // diedWith reports whether all failures of the entry are steps that were killed together with a job.
 func (f openFailure) diedWith(job *Run) bool {
+	if f.last.reportsKill() && job.reportsKill() { // a script passes on the status of a step that was killed alone, as for its memory
+		return false
+	}
 	return f.killedIn == job.Fence && job.Ended <= f.since+killedTogether && f.last.Ended <= job.Ended+killedTogether
 }
 
