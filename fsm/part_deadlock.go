@@ -44,14 +44,5 @@ func (dl finder) mayBlockParts(h *schema.Hold) bool {
 // hasNestedParts reports whether a request waits inside a part, while parts have waiters. The graph of nesting lacks the
 // cycles that consist only of parts.
 func (dl finder) hasNestedParts() bool {
-	if len(dl.table.parts) == 0 {
-		return false
-	}
-	for o := range dl.inner {
-		c := dl.outerHold(o)
-		if c != nil && dl.mayBlockParts(c.hold) {
-			return true
-		}
-	}
-	return false
+	return dl.table.format >= formatImpliedParts && len(dl.table.parts) > 0 && len(dl.nesting.inParts) > 0
 }
