@@ -1,10 +1,13 @@
 package systest
 
 import (
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -31,8 +34,9 @@ func TestDrainAndPauseSpareTheStepsOfEachHolder(t *testing.T) {
 		"script": {"sh", `lockersh --lock job --for $$; sh stop.sh; lockersh --lock b --try --for $$; lockersh --lock c --try --for $$; echo nested
 			lockersh --lock job --release; lockersh --lock b --release; lockersh --lock c --release
 			lockersh --quiet --lock a --try true || echo outside`, "child\nnested\noutside\n"},
-		"node": {"node", "node steps.mjs", "child\nnested\noutside\n"},
-		"java": {"javac", "javac -d . Lockerd.java Nested.java && java Nested", "child\nnested\noutside\n"},
+		"python": {"sh", `"$PYTHON" steps.py`, "child\nnested\nthread\nchild\ntask\nchild\noutside\n"},
+		"node":   {"node", "node steps.mjs", "child\nnested\noutside\n"},
+		"java":   {"javac", "javac -d . Lockerd.java Nested.java && java Nested", "child\nnested\noutside\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -41,7 +45,7 @@ func TestDrainAndPauseSpareTheStepsOfEachHolder(t *testing.T) {
 			node := start(t, farm.Options{}).Nodes[0]
 			d.use(node)
 			d.env = append(d.env, "LOCKERD_ADMIN="+node.Admin())
-			copyPrograms(t, d.dir, "stop.sh", "steps.mjs", "Nested.java")
+			copyPrograms(t, d.dir, "stop.sh", "steps.py", "steps.mjs", "Nested.java")
 			must(t, os.WriteFile(d.path("lockerd.py"), must1(os.ReadFile("../client/python/lockerd.py"))(t), 0o600))
 			d.expect(0, "^"+c.want+"$", c.command)
 		})
@@ -62,4 +66,24 @@ func TestStepsFollowTheFateOfTheirJob(t *testing.T) {
 	// The command outlives a killed lockersh, and keeps the lock. So it still needs its steps.
 	d.expect(0, "^0\n1\nlast\n$", begin+`kill -9 $job; wait $job 2>/dev/null; waits || echo cancelled; touch go`+failed)
 	d.expect(0, "^0\n1\n$", begin+`lockctl break nightly >/dev/null 2>&1`+failed)
+}
+
+func TestDrainSparesTheNestedCallsOfGo(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	node := start(t, farm.Options{}).Nodes[0]
+	d.use(node)
+	d.env = append(d.env, "LOCKERD_ADMIN="+node.Admin())
+	copyPrograms(t, d.dir, "stop.sh")
+	c := must1(client.NewClient(client.Config{Hosts: []string{node.Client()}}))(t)
+	defer c.Close()
+	nothing := func(context.Context, *client.Hold) error { return nil }
+	must(t, c.Do(t.Context(), "job", func(ctx context.Context, _ *client.Hold) error {
+		d.expect(0, "^child\n$", "sh stop.sh")
+		err := c.Do(t.Context(), "beside", nothing, client.Try())
+		if !errors.Is(err, client.ErrBusy) {
+			t.Errorf("a call beside the hold got %v", err)
+		}
+		return c.Do(ctx, "nested", nothing, client.Try())
+	}))
 }
