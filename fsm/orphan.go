@@ -13,14 +13,24 @@ import (
 // formatOneFailure is the first format with the rules of this file.
 const formatOneFailure = 16
 
+// signalled is the exit status above which a shell reports a signal.
+const signalled = 128
+
 // cutJob is a job that the present command has cut short.
 type cutJob struct {
 	hold *schema.Hold
 	by   string
 }
 
+// isCutShort reports whether a job was ended from outside. One that has finished may have left steps behind on purpose.
 func isCutShort(h *schema.Hold, cause schema.Cause, exit schema.Exit) bool {
-	return h.Details().Job.IsCutShort(cause, exit)
+	switch cause {
+	case schema.CauseBroken, schema.CauseLimit, schema.CauseLease, schema.CauseFailover, schema.CauseReplaced:
+		return true
+	}
+	status, known := exit.Status()
+	wasKilled := status > signalled || !known && cause == schema.CauseProcessGone
+	return wasKilled && h.Details().Job.Judge(cause, exit) == schema.VerdictFailed
 }
 
 // noteEnd follows the notice or the end of a hold. Its steps stay until cancelOrphans, because the caller may still use them.
@@ -65,7 +75,7 @@ func (m *Machine) jobHasResult(w *schema.Wait) bool {
 // cannot tell whether the job is ending too, since a signal reaches the steps first. So the job's status decides.
 func (m *Machine) isKilledStep(c *schema.GiveUp, w *schema.Wait) bool {
 	status, _ := c.Exit.Status()
-	return (c.Lost || status > schema.StatusSignalled) && m.jobHasResult(w)
+	return (c.Lost || status > signalled) && m.jobHasResult(w)
 }
 
 // excuse makes the table ignore the later reports of a step that has ended for good.

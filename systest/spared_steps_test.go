@@ -62,10 +62,11 @@ func TestStepsFollowTheFateOfTheirJob(t *testing.T) {
 			until [ -e runs ]; do sleep 0.1; done; lockersh --lock lic --job last touch last; wait' >/dev/null 2>&1 & job=$!
 		waits() { lockctl locks lic | grep -q waits; }; over() { ! lockctl locks | grep -q -e nightly -e lic; }; await waits
 		`
-	const failed = `; await over; lockctl jobs --failed --lock lic 2>&1 | grep -c FAILED; lockctl jobs --lock nightly 2>&1 | grep -c FAILED; ls last 2>/dev/null; true`
+	const failed = `; await over; for job in first last nightly; do lockctl jobs --job $job 2>&1 | grep -c FAILED; done; ls last 2>/dev/null; true`
 	// The command outlives a killed lockersh, and keeps the lock. So it still needs its steps.
-	d.expect(0, "^0\n1\nlast\n$", begin+`kill -9 $job; wait $job 2>/dev/null; waits || echo cancelled; touch go`+failed)
-	d.expect(0, "^0\n1\n$", begin+`lockctl break nightly >/dev/null 2>&1`+failed)
+	d.expect(0, "^0\n0\n1\nlast\n$", begin+`kill -9 $job; wait $job 2>/dev/null; waits || echo cancelled; touch go`+failed)
+	// The step that was running has left its work half done, so it has failed too.
+	d.expect(0, "^1\n0\n1\n$", begin+`lockctl break nightly >/dev/null 2>&1`+failed)
 }
 
 func TestDrainSparesTheNestedCallsOfGo(t *testing.T) {

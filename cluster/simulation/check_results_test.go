@@ -399,7 +399,6 @@ const hopsToNode = 4
 // unseenEndExcuses let the check say OK although the call's work is undone.
 var unseenEndExcuses = []excuse{
 	isKilledStep,
-	isKilledWithItsJob,
 	{lockctlPage, "The run has failed, but opens no failure", func(_ *fateJob, h *holdFate) bool { return h.cause == schema.CauseReplaced }},
 	{resultsPage, "A run has succeeded if it ends with status 0", func(j *fateJob, _ *holdFate) bool {
 		return j.feignsSuccess() || slices.ContainsFunc(j.charge.later, (*fateJob).feignsSuccess)

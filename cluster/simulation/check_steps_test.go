@@ -2,7 +2,6 @@ package simulation
 
 import (
 	"slices"
-	"time"
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -68,12 +67,4 @@ var isKilledStep = excuse{lockctlPage, "The step has not failed, because the job
 	h := j.enclosingHold()
 	jobRan := h.job != nil && !h.endedOrNow().Before(j.vanished)
 	return j.began.IsZero() && j.cutShort && jobRan
-}}
-
-// isKilledWithItsJob leaves the failure of a running step to its job.
-var isKilledWithItsJob = excuse{lockctlPage, "A step counts as killed with it", func(j *fateJob, h *holdFate) bool {
-	const together = 30*time.Second + askTime
-	job := j.enclosingHold()
-	wasKilled := j.cutShort || h.reportedDead
-	return wasKilled && h.over && job.wasCutShort() && job.endedOrNow().Sub(h.ended).Abs() <= together
 }}

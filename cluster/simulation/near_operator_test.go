@@ -27,8 +27,6 @@ func init() {
 			outerEnds(schema.CauseOwner), func(s *scene) { s.outer.hold().Locks = s.locks() }, func(s *scene) { s.outer = nil }),
 		near("The steps are cancelled", "", all(isStep, outerEnds(schema.CauseOwner), func(s *scene) { s.outer.cutShort = true }),
 			func(s *scene) { s.outer.hold().over = false }, func(s *scene) { s.outer.hold().succeeded = true }),
-		near("A step counts as killed", "", all(isStep, cutShort, outerEnds(schema.CauseBroken), func(s *scene) { s.h.over, s.h.ended = true, ago(11) }),
-			outerEnds(schema.CauseOwner), func(s *scene) { s.cutShort = false }, func(s *scene) { s.h.ended = ago(200) }, func(s *scene) { s.outer = nil }),
 		near("The step has not failed", "", all(isStep, cutShort, func(s *scene) { s.began, s.vanished = time.Time{}, ago(5) }),
 			outerEnds(schema.CauseOwner), func(s *scene) { s.cutShort = false }, func(s *scene) { s.began = ago(9) }, func(s *scene) { s.outer = nil }),
 	)

@@ -133,8 +133,6 @@ type Run struct {
 	strict bool // the rules of FormatDeaths have judged it
 	spare  bool // it is the failed wait of a spare; false below FormatLedger
 	proven bool // see Acquire.Proven
-
-	within schema.Fence // see schema.Hold.Within
 }
 
 // Verdict is [schema.Job.Judge] for the run. A wait that has given up has failed.
@@ -330,7 +328,7 @@ func (k *Clerk) Judge(h *schema.Hold, cause schema.Cause, by string, exit schema
 	ids, pooled := schema.JobsOf(h.Locks, h.ShareOf, schema.JobID{User: h.UserName(), Program: h.Command, Digest: d.Job.Digest})
 	run := &Run{
 		Fence: h.Fence, Owner: h.Owner, Host: h.Process.Host, By: by, Ended: k.Unix, Waited: h.Waited, Took: h.Began.Until(k.Ago(0)),
-		Cause: cause, Exit: exit, Job: d.Job, Pooled: pooled, strict: strict, proven: d.Proven(), within: h.Within(),
+		Cause: cause, Exit: exit, Job: d.Job, Pooled: pooled, strict: strict, proven: d.Proven(),
 	}
 	if h.Call.Stated() {
 		k.judgeCall(h, ids, run, ranCommand)

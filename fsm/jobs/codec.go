@@ -184,24 +184,7 @@ func resultFields(format uint64) (lists func(*Book, *wire.Fields), result func(*
 	if format < schema.FormatProven {
 		return (*Book).sameJobListFields, (*Result).ledgerFields
 	}
-	if format < formatKilledSteps {
-		return (*Book).sameJobListFields, (*Result).provenFields
-	}
-	return (*Book).sameJobListFields, (*Result).stepFields
-}
-
-// stepFields is fields from formatKilledSteps on.
-func (j *Result) stepFields(f *wire.Fields) {
-	j.provenFields(f)
-	for _, r := range j.runs() {
-		if r != nil {
-			wire.NumberField(f, &r.within)
-		}
-	}
-	open := j.entries().open
-	for i := range open {
-		wire.NumberField(f, &open[i].killedIn)
-	}
+	return (*Book).sameJobListFields, (*Result).provenFields
 }
 
 // listFields has the time of the handover, and the two short lists. The results of the jobs follow them.

@@ -14,7 +14,6 @@
 //	samejob.go   finds the jobs for which a run counts
 //	calls.go     calls that have ended without a run
 //	refusals.go  the failures of refused command lines
-//	steps.go     the failures of steps that were killed with their job
 //	dismiss.go   closes failures for a person, and keeps the mutes
 //	codec.go     the bytes in a snapshot
 //
@@ -64,5 +63,4 @@
 //
 // From format 16 on, a clean end closes only the lost grants of its own request. A success also closes the refused
 // command lines of its name, whatever its program is, and those under request.RefusedLineLock.
-// And the failure of a job that was cut short closes those of the steps that were killed with it.
 package jobs

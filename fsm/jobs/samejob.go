@@ -26,8 +26,6 @@ const (
 	failedByCall                  // named jobs, by the call of their open failure
 	soundByCall                   // other named jobs, by the call of their last run
 	byFormer                      // results without a Call, by Call.Former
-	killedInJob                   // the open failures of killed steps, by the fence of their job
-	cutShort                      // the open failures of jobs that were cut short, by their fence
 )
 
 func lostOf(job schema.JobID) link {
@@ -39,7 +37,6 @@ func lostOf(job schema.JobID) link {
 }
 
 func (j *Result) links() (list []link) {
-	list = j.stepLinks()
 	if j.Request != 0 {
 		list = append(list, link{kind: lostByRequest, number: j.Request}, lostOf(j.JobID))
 	}

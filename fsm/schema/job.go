@@ -592,17 +592,3 @@ func (j Job) MayContinue(cause Cause, exit Exit) bool {
 
 // Interrupts reports whether a hold with this cause has ended before its work did, so that a later run may continue it.
 func (c Cause) Interrupts() bool { return c == CauseFailover || c == CauseLease || c.GivesWay() }
-
-// StatusSignalled is the exit status above which a shell reports a signal.
-const StatusSignalled = 128
-
-// IsCutShort reports whether a run of the job was ended from outside. One that has finished may have left steps behind on purpose.
-func (j Job) IsCutShort(cause Cause, exit Exit) bool {
-	switch cause {
-	case CauseBroken, CauseLimit, CauseLease, CauseFailover, CauseReplaced:
-		return true
-	}
-	status, known := exit.Status()
-	wasKilled := status > StatusSignalled || !known && cause == CauseProcessGone
-	return wasKilled && j.Judge(cause, exit) == VerdictFailed
-}
