@@ -28,7 +28,10 @@ func (s *script) addWithin(a *schema.Acquire) {
 	h := holds[len(s.b)%len(holds)]
 	a.Within = h.Fence
 	if len(s.b)%7 > 0 && a.Process.Host != "" && h.Process.Host != "" {
-		a.User, a.Process.Host = h.UserName(), h.Process.Host
+		a.Process.Host = h.Process.Host
+		if !a.Job.Resumes { // see lastRunOf
+			a.User = h.UserName()
+		}
 	}
 }
 
