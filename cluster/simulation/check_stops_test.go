@@ -128,8 +128,8 @@ func (f *fates) noteStops(m *fsm.Machine) {
 		h.drained.add(len(pauses.Covering(nil, h.name)) > 0)
 	}
 	for _, j := range f.allJobs {
-		if j.outer != nil {
-			h := m.Hold(schema.Fence(j.request.Inside[0].Fence))
+		if job := j.enclosingHold(); job.job != nil {
+			h := m.Hold(job.Fence)
 			runsBeside := h != nil && h.Suspended == nil && !h.IsReserved() && h.Process.Host == j.host.name
 			j.spared.add(runsBeside && m.Format() >= formatOfSteps)
 		}
