@@ -261,6 +261,7 @@ func TestCostOfAPageDoesNotGrowWithTheTable(t *testing.T) {
 	n := consoletest.New(t)
 	s, holds := site{n, t, n.Server()}, 0
 	s.web.Start()
+	const requests = 20 // one of them may fill the sync.Pool of another processor, which costs more than a small page
 	type cost struct{ size, memory int }
 	measure := func(size int) map[string]cost {
 		for ; holds < size; holds++ {
@@ -269,12 +270,14 @@ func TestCostOfAPageDoesNotGrowWithTheTable(t *testing.T) {
 		}
 		costs := make(map[string]cost)
 		for _, path := range []string{"/", "/console/search", "/console/host?name=w1", "/console/jobs", "/console/lock?name=lock1", "/console/job?name=lock1"} {
-			s.get(path, "") // the index of jobs catches up
+			_, body := s.get(path, "") // the index of jobs catches up
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			_, body := s.get(path, "")
+			for range requests {
+				s.get(path, "")
+			}
 			runtime.ReadMemStats(&after)
-			costs[path] = cost{len(body), int(after.TotalAlloc - before.TotalAlloc)}
+			costs[path] = cost{len(body), int(after.TotalAlloc-before.TotalAlloc) / requests}
 		}
 		return costs
 	}
