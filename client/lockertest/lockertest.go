@@ -44,7 +44,8 @@ func New() (*Server, error) {
 		return nil, err
 	}
 	s := &Server{node: node}
-	if s.client, err = client.NewClient(client.Config{Dial: s.Dial}); err != nil {
+	s.client, err = client.NewClient(client.Config{Dial: s.Dial})
+	if err != nil {
 		return nil, errors.Join(err, node.Close())
 	}
 	return s, nil

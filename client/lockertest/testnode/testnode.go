@@ -34,14 +34,16 @@ type Node struct {
 // Start returns a node that is ready. The caller must close it.
 func Start() (*Node, error) {
 	n := new(Node)
-	if err := n.start(); err != nil {
+	err := n.start()
+	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start a lock server: %w", err), n.Close())
 	}
 	return n, nil
 }
 
 func (n *Node) start() (err error) {
-	if n.dir, err = os.MkdirTemp("", "lockertest"); err != nil {
+	n.dir, err = os.MkdirTemp("", "lockertest")
+	if err != nil {
 		return err
 	}
 	clients, err := net.Listen("tcp", "127.0.0.1:0")
@@ -87,7 +89,7 @@ func (n *Node) Environ() []string {
 	return []string{
 		"IPCLOCKER_HOST=" + n.addr, clientconfig.Variable + "=off",
 		"IPCLOCKER_PORT=", "IPCLOCKER_KEY_FILE=", "IPCLOCKER_TLS_CERT=", "IPCLOCKER_TLS_KEY=", "IPCLOCKER_TLS_CA=",
-		"LOCKERD_HTTP=127.0.0.1:0", "LOCKERD_ADMIN=/dev/null/admin.sock", // by default, lockctl would use the host's own node
+		"LOCKERD_HTTP=127.0.0.1:0", "LOCKERD_ADMIN=/dev/null/admin.sock", // unusable on purpose: lockctl would otherwise use the host's own node
 	}
 }
 
