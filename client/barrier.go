@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/seek"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -170,8 +171,8 @@ func (w *barrierWait) startAskers(ctx context.Context) {
 // askCluster sends the cluster's news about some processes, through all outages.
 func (w *barrierWait) askCluster(ctx context.Context, list []Process, shared map[Process]bool) {
 	var pauses seek.Backoff
-	watch := newProcessWatch(list, func(p Process, s ProcessStatus) { w.send(ctx, processNews{Process: p, ProcessStatus: s}) })
-	watch.began, watch.onlyOutside = w.direct.probe.Since, shared
+	watch := locker.NewProcessWatch(list, func(p Process, s ProcessStatus) { w.send(ctx, processNews{Process: p, ProcessStatus: s}) })
+	watch.Began, watch.OnlyOutside = w.direct.probe.Since, shared
 	var c *Client
 	for ctx.Err() == nil {
 		var err error
@@ -179,15 +180,12 @@ func (w *barrierWait) askCluster(ctx context.Context, list []Process, shared map
 			c, err = NewClient(w.Config)
 		}
 		if err == nil {
-			err = watch.try(ctx, c.base)
+			err = watch.Try(ctx, c.group)
 		}
 		if err == nil {
 			return
 		}
-		doubt := ProcessStatus{Doubt: fmt.Errorf("%w: %v", errUnasked, err)}
-		for p := range watch.births {
-			watch.tell(p, doubt)
-		}
+		watch.Doubt(fmt.Errorf("%w: %v", errUnasked, err))
 		_ = ctxtime.Sleep(ctx, pauses.Next()) // the loop checks ctx
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -67,6 +68,6 @@ func (w *barrierWait) knowsNoHost(doubt error) bool {
 		c, err := clientconfig.Load()
 		return err == nil && c.Servers == nil && w.Config.Hosts == nil && w.Config.Dial == nil
 	}
-	_, isContained := errors.AsType[containedError](doubt)
+	_, isContained := errors.AsType[locker.ContainedError](doubt)
 	return isContained || errors.Is(doubt, ErrNoNode)
 }

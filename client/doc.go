@@ -61,7 +61,7 @@
 //
 // # The API of IPC::Locker
 //
-// A [Locker] is for Go what IPC::Locker is for Perl. It has all [Options]. Unlike in Perl, a hold
+// A [Locker] is for Go what IPC::Locker is for Perl. It has the [Options] of Perl, and most of a [Client]. Unlike in Perl, a hold
 // has no time limit by default, and ends with its process.
 // A Locker takes a lock for one owner. It can also take any one of several locks, or all of them
 // at once. [Locker.Lock] waits for the lock, and [Locker.Unlock] releases it. [Locker.Lost] reports

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/holding/outer"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -15,11 +16,11 @@ import (
 // and be exclusive unless the call is [Shared]. It keeps its own limits, and the call does not release it.
 // Reentrant excludes slots, [Ticket] and [Once].
 func Reentrant() Option {
-	return Option{func(o *Options) error { o.reentrant = true; return nil }}
+	return Option{func(o *request) error { o.reentrant = true; return nil }}
 }
 
 // wanted returns how many of Locks a request needs at least.
-func (o *Options) wanted() int {
+func (o *request) wanted() int {
 	if o.All {
 		return len(o.Locks)
 	}
@@ -47,7 +48,7 @@ func (c *Client) nestingOf(ctx context.Context) nesting {
 }
 
 // check returns ErrDeadlock if the program's own holds certainly exclude the request.
-func (n nesting) check(o *Options) error {
+func (n nesting) check(o *request) error {
 	left := len(o.Locks)
 	for _, name := range o.Locks {
 		if !o.Try && slices.ContainsFunc(n.own, func(h *Hold) bool { return h.excludes(name, o) }) {
@@ -62,7 +63,7 @@ func (n nesting) check(o *Options) error {
 
 // declare names the holds in the request, so that the cluster can find a cycle through them. Such a cycle
 // calls fail.
-func (n nesting) declare(o *Options, fail context.CancelCauseFunc) {
+func (n nesting) declare(o *request, fail context.CancelCauseFunc) {
 	for _, h := range n.lockersh {
 		o.Inside = append(o.Inside, h.Outer)
 	}
@@ -88,23 +89,23 @@ func (n nesting) advise(err error, reentrantHelps bool) error {
 }
 
 // allowsReentrant reports whether the other options can be combined with Reentrant.
-func (o *Options) allowsReentrant() bool {
+func (o *request) allowsReentrant() bool {
 	return o.Slots == 0 && o.Take == 0 && o.Amounts == nil && o.Ticket == "" && o.Once == 0
 }
 
 // reentrantHelps reports whether the request would succeed with Reentrant.
-func (c *Client) reentrantHelps(ctx context.Context, o *Options, n nesting) bool {
+func (c *Client) reentrantHelps(ctx context.Context, o *request, n nesting) bool {
 	if o.reentrant || !o.allowsReentrant() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, locker.AnswerTime)
 	defer cancel()
 	h, _ := c.borrow(ctx, o, n) // after an error, the other remedy is enough
 	return h != nil
 }
 
 // borrow returns a part of an enclosing hold, or nil if none covers the request.
-func (c *Client) borrow(ctx context.Context, o *Options, n nesting) (*Hold, error) {
+func (c *Client) borrow(ctx context.Context, o *request, n nesting) (*Hold, error) {
 	if h := c.borrowOwn(o, n.own); h != nil {
 		return h, nil
 	}
@@ -112,7 +113,7 @@ func (c *Client) borrow(ctx context.Context, o *Options, n nesting) (*Hold, erro
 }
 
 // borrowOwn is borrow for the program's own holds. It prefers the earlier locks of the request.
-func (c *Client) borrowOwn(o *Options, holds []*Hold) *Hold {
+func (c *Client) borrowOwn(o *request, holds []*Hold) *Hold {
 	for _, name := range o.Locks {
 		i := slices.IndexFunc(holds, func(h *Hold) bool { return h.covers(name, o) })
 		if i < 0 {
@@ -121,7 +122,7 @@ func (c *Client) borrowOwn(o *Options, holds []*Hold) *Hold {
 		h := holds[i]
 		locks := slices.DeleteFunc(slices.Clone(o.Locks), func(name string) bool { return !h.covers(name, o) })
 		if len(locks) >= o.wanted() {
-			return &Hold{client: c, lender: h, grant: Grant{Locks: locks[:o.wanted()], Fence: h.Fence()}}
+			return &Hold{client: c, lender: h, grant: locker.Grant{Locks: locks[:o.wanted()], Fence: h.Fence()}}
 		}
 	}
 	return nil
@@ -129,7 +130,7 @@ func (c *Client) borrowOwn(o *Options, holds []*Hold) *Hold {
 
 // borrowOuter is like borrowOwn for the holds of lockersh. It asks the cluster, because the environment
 // can outlast a hold, or be meant for another cluster.
-func (c *Client) borrowOuter(ctx context.Context, o *Options, holds []outer.Hold) (*Hold, error) {
+func (c *Client) borrowOuter(ctx context.Context, o *request, holds []outer.Hold) (*Hold, error) {
 	for _, h := range slices.Backward(holds) {
 		var locks []string
 		for _, name := range o.Locks {
@@ -141,41 +142,26 @@ func (c *Client) borrowOuter(ctx context.Context, o *Options, holds []outer.Hold
 				locks = append(locks, name)
 			}
 			if len(locks) == o.wanted() {
-				return &Hold{client: c, grant: Grant{Locks: locks, Fence: h.Common}}, nil
+				return &Hold{client: c, grant: locker.Grant{Locks: locks, Fence: h.Common}}, nil
 			}
 		}
 	}
 	return nil, nil
 }
 
-func (c *Client) outerCovers(ctx context.Context, o Options, h outer.Hold, name string) (bool, error) {
-	if checkWord("owner", h.Owner) != nil {
+func (c *Client) outerCovers(ctx context.Context, o request, h outer.Hold, name string) (bool, error) {
+	if locker.CheckWord("owner", h.Owner) != nil {
 		return false, nil
 	}
 	o.User, o.Locks = h.Owner, []string{name}
-	l := c.base.sibling(o)
+	l := c.group.Member(o.Options)
 	fences, err := l.HeldFences(ctx)
 	if err != nil || !slices.Contains(fences, h.Fence) {
 		return false, err
 	}
 	mode := h.Mode
 	if mode == "mixed" { // a guest, or a hold with amounts: only the cluster knows the mode of each lock
-		mode, err = l.modeOf(ctx, h.Fence, name)
+		mode, err = l.ModeOf(ctx, h.Fence, name)
 	}
 	return mode == "exclusive" || mode == "shared" && o.Shared, err
-}
-
-// modeOf returns the mode in which a hold has a lock, or "".
-func (l *Locker) modeOf(ctx context.Context, fence uint64, name string) (string, error) {
-	why, err := l.Why(ctx, name)
-	for _, h := range why.Holders {
-		if h.Fence != fence {
-			continue
-		}
-		if i := slices.Index(h.Locks, why.Lock); i >= 0 && i < len(h.Modes) {
-			return h.Modes[i], nil
-		}
-		return h.Mode, nil
-	}
-	return "", err
 }

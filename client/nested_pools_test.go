@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -119,9 +120,9 @@ func TestWhyShowsACycleThroughAHold(t *testing.T) {
 	t.Parallel()
 	s := lockertest.Start(t)
 	c, ctx := s.Client(), bounded(t)
-	job, err := client.Acquire(ctx, client.Options{Dial: s.Dial, User: "job", Locks: []string{"q"}, Slots: 2, Take: 2})
+	job, err := locker.Acquire(ctx, locker.Options{Dial: s.Dial, User: "job", Locks: []string{"q"}, Slots: 2, Take: 2})
 	wantError(t, "Acquire", err, nil)
-	inner, err := client.New(client.Options{
+	inner, err := locker.New(locker.Options{
 		Dial: s.Dial, User: "inner", Locks: []string{"p"}, Slots: 2, Inside: []transport.Outer{{Fence: job.Fence(), ID: job.Grant().ID}},
 	})
 	wantError(t, "New", err, nil)
@@ -160,16 +161,16 @@ func TestReentrantIsAdvisedOnlyIfItWorks(t *testing.T) {
 	for _, test := range []struct {
 		name         string
 		mode         string
-		job          client.Options
+		job          locker.Options
 		outer, inner []client.Option
 		works        bool
 	}{
-		{"exclusive", "exclusive", client.Options{}, nil, nil, true},
-		{"a slot of a whole lock", "exclusive", client.Options{}, nil, ofTwo(1), false},
-		{"a slot of a full pool", "slots2", client.Options{Slots: 2, Take: 2}, ofTwo(2), ofTwo(1), false},
-		{"the whole of a pool", "slots2", client.Options{Slots: 2}, ofTwo(1), nil, false},
-		{"exclusive inside shared", "shared", client.Options{Shared: true}, []client.Option{client.Shared()}, nil, false},
-		{"a further lock", "exclusive", client.Options{}, nil, []client.Option{client.And("q")}, false},
+		{"exclusive", "exclusive", locker.Options{}, nil, nil, true},
+		{"a slot of a whole lock", "exclusive", locker.Options{}, nil, ofTwo(1), false},
+		{"a slot of a full pool", "slots2", locker.Options{Slots: 2, Take: 2}, ofTwo(2), ofTwo(1), false},
+		{"the whole of a pool", "slots2", locker.Options{Slots: 2}, ofTwo(1), nil, false},
+		{"exclusive inside shared", "shared", locker.Options{Shared: true}, []client.Option{client.Shared()}, nil, false},
+		{"a further lock", "exclusive", locker.Options{}, nil, []client.Option{client.And("q")}, false},
 	} {
 		check := func(ctx context.Context, t *testing.T) {
 			wantAdvice(t, c.Do(ctx, "p", nothing, test.inner...), test.works)
@@ -184,7 +185,7 @@ func TestReentrantIsAdvisedOnlyIfItWorks(t *testing.T) {
 		t.Run(test.name+"/lockersh", func(t *testing.T) {
 			o, ctx := test.job, bounded(t)
 			o.Dial, o.User, o.Locks = s.Dial, "job", []string{"p"}
-			job, err := client.Acquire(ctx, o)
+			job, err := locker.Acquire(ctx, o)
 			wantError(t, "Acquire", err, nil)
 			defer job.Close()
 			t.Setenv("LOCKER_HOLDS", fmt.Sprintf("%d:%x/1/%s/job", job.Fence(), job.Grant().ID, test.mode))

@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -81,7 +81,7 @@ func BenchmarkClients(b *testing.B) {
 	clients := make([]loadgen.Locker, 256)
 	for i := range clients {
 		name := fmt.Sprint("client-", i)
-		l, err := client.New(client.Options{Hosts: []string{addrs[i%len(addrs)]}, User: name, Locks: []string{name}, Autounlock: true})
+		l, err := locker.New(locker.Options{Hosts: []string{addrs[i%len(addrs)]}, User: name, Locks: []string{name}, Autounlock: true})
 		must(b, err)
 		defer l.Close()
 		clients[i] = l
@@ -165,9 +165,9 @@ func TestCostOfAPair(t *testing.T) {
 		{64, 80, 3},
 	} {
 		t.Run(fmt.Sprint("clients=", c.clients), func(t *testing.T) {
-			lockers := make([]*client.Locker, c.clients)
+			lockers := make([]*locker.Locker, c.clients)
 			for i := range lockers {
-				l, err := client.New(client.Options{Hosts: []string{addr}, User: fmt.Sprint("u", i), Locks: []string{fmt.Sprint("l", i)}})
+				l, err := locker.New(locker.Options{Hosts: []string{addr}, User: fmt.Sprint("u", i), Locks: []string{fmt.Sprint("l", i)}})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -37,7 +37,7 @@ func BenchmarkNightly(b *testing.B) {
 type nightly struct {
 	b     *testing.B
 	addrs []string
-	job   *client.Locker
+	job   *locker.Locker
 	begin chan struct{} // closed when the steps may end
 	inUse [nightlyLicences]atomic.Bool
 	done  atomic.Int32
@@ -70,7 +70,7 @@ func runNightly(b *testing.B) []time.Duration {
 	}
 	submit(schema.SetSlots{Lock: "lic", Count: nightlyLicences})
 	var err error
-	n.job, err = client.New(client.Options{Hosts: n.addrs, User: "nightly", Locks: []string{"nightly"}, Autounlock: true})
+	n.job, err = locker.New(locker.Options{Hosts: n.addrs, User: "nightly", Locks: []string{"nightly"}, Autounlock: true})
 	must(b, err)
 	defer n.job.Close()
 	must(b, n.job.Lock(ctx))
@@ -103,7 +103,7 @@ func runNightly(b *testing.B) []time.Duration {
 
 func (n *nightly) runStep(ctx context.Context, i int) {
 	first := i % len(n.addrs)
-	l, err := client.New(client.Options{
+	l, err := locker.New(locker.Options{
 		Hosts: slices.Concat(n.addrs[first:], n.addrs[:first]), User: fmt.Sprint("step", i), Locks: []string{"lic"}, Take: 1, Autounlock: true,
 		Inside: []transport.Outer{{Fence: n.job.Fence(), ID: n.job.Grant().ID}},
 	})

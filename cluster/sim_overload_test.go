@@ -15,11 +15,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/pace"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -36,13 +36,13 @@ func (l narrowLog) StoreLogs(entries []*raft.Log) error {
 
 // overloadJob is a real client at an agent. Its servers need no lookup, because the resolver cannot serve two bubbles.
 type overloadJob struct {
-	*client.Locker
+	*locker.Locker
 	dials atomic.Int32
 }
 
-func (s *sim) newOverloadJob(agent, name string, o client.Options) *overloadJob {
+func (s *sim) newOverloadJob(agent, name string, o locker.Options) *overloadJob {
 	j, boot := new(overloadJob), time.Now().Add(-time.Hour)
-	o.Hosts, o.Locks, o.User, o.HoldLimit = []string{"/agent.sock", "192.0.2.1:1"}, []string{name}, name, client.NoLimit
+	o.Hosts, o.Locks, o.User, o.HoldLimit = []string{"/agent.sock", "192.0.2.1:1"}, []string{name}, name, locker.NoLimit
 	o.KeepOnClose = true // this turns autounlock off: the process exists only for the client
 	o.Simulated = &clienthost.Process{
 		Host: agent, PID: 1000, Clock: func() time.Duration { return time.Since(boot) }, Ended: func(int) bool { return false },
@@ -59,7 +59,7 @@ func (s *sim) newOverloadJob(agent, name string, o client.Options) *overloadJob 
 		deadline = end - holdtime.Terms{Failover: o.Failover}.Margin()
 	}
 	var err error
-	j.Locker, err = client.New(o)
+	j.Locker, err = locker.New(o)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestSimulatedOverloadOnlyDelaysNewRequests(t *testing.T) {
 		for i := range agents {
 			hosts = append(hosts, s.start(fmt.Sprint("a", i)))
 			time.Sleep(time.Second)
-			jobs = append(jobs, s.newOverloadJob(hosts[i].Name(), fmt.Sprint("running", i), client.Options{Failover: failover}))
+			jobs = append(jobs, s.newOverloadJob(hosts[i].Name(), fmt.Sprint("running", i), locker.Options{Failover: failover}))
 			lock(jobs[i])
 		}
 
@@ -110,7 +110,7 @@ func TestSimulatedOverloadOnlyDelaysNewRequests(t *testing.T) {
 			synctest.Wait()
 		}
 		for i, host := range hosts {
-			j := s.newOverloadJob(host.Name(), fmt.Sprint("last", i), client.Options{Failover: failover, Try: i%2 == 0, ConnectPatience: 5 * time.Second})
+			j := s.newOverloadJob(host.Name(), fmt.Sprint("last", i), locker.Options{Failover: failover, Try: i%2 == 0, ConnectPatience: 5 * time.Second})
 			jobs = append(jobs, j)
 			asking.Go(func() { lock(j) })
 		}

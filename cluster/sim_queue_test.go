@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -123,7 +123,7 @@ func TestTryOutlastsItsDeadlineWhileASilentHolderMayReturn(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		s.mustAcquire(n, schema.Acquire{Owner: "silent", Locks: []string{"db"}, Extras: schema.Extras{Failover: 20_000, Notice: 20_000}}, schema.Granted, func(schema.Event) {})
 		time.Sleep(time.Minute)
-		j := s.newOverloadJob("n1", "db", client.Options{Try: true, ConnectPatience: time.Second})
+		j := s.newOverloadJob("n1", "db", locker.Options{Try: true, ConnectPatience: time.Second})
 		began := time.Now()
 		err := j.Lock(t.Context())
 		if took := time.Since(began); err != nil || took < 5*time.Second {

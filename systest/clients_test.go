@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -44,7 +44,7 @@ type caller struct {
 	*shellRun
 	lock    string
 	input   io.Closer
-	blocker *client.Locker
+	blocker *locker.Locker
 }
 
 func TestAllClientsSurviveTheSameFaults(t *testing.T) {
@@ -114,7 +114,7 @@ func (a *arena) restartAll() {
 	for _, n := range a.farm.Nodes {
 		n.Kill()
 	}
-	fresh := a.ask("fresh", 25, 0) // less than client.DefaultConnectDelay
+	fresh := a.ask("fresh", 25, 0) // less than locker.DefaultConnectDelay
 	time.Sleep(2 * time.Second)
 	for _, n := range a.farm.Nodes {
 		must(a.t, n.Start())
@@ -172,25 +172,25 @@ func (a *arena) ask(role string, timeout, lease int) (all callers) {
 
 // queue returns callers that wait behind a blocker.
 func (a *arena) queue(role string) callers {
-	blockers := make(map[string]*client.Locker)
+	blockers := make(map[string]*locker.Locker)
 	for kind := range a.commands {
-		l := must1(client.Acquire(a.t.Context(), client.Options{Hosts: []string{a.witness.Client()}, Locks: []string{role + "-" + kind}}))(a.t)
+		l := must1(locker.Acquire(a.t.Context(), locker.Options{Hosts: []string{a.witness.Client()}, Locks: []string{role + "-" + kind}}))(a.t)
 		blockers[l.LockName()] = l
 	}
 	all := a.ask(role, longWait, 0)
 	for _, c := range all {
 		c.blocker = blockers[c.lock]
-		a.awaitTable("a waiter for "+c.lock, func(table client.Table) bool {
-			return slices.ContainsFunc(table.Waiters, func(w client.WaiterInfo) bool { return w.Locks[0] == c.lock })
+		a.awaitTable("a waiter for "+c.lock, func(table locker.Table) bool {
+			return slices.ContainsFunc(table.Waiters, func(w locker.WaiterInfo) bool { return w.Locks[0] == c.lock })
 		})
 	}
 	return all
 }
 
 // awaitTable waits for less time than the cluster keeps the waiters of a lost node.
-func (a *arena) awaitTable(what string, ok func(client.Table) bool) {
+func (a *arena) awaitTable(what string, ok func(locker.Table) bool) {
 	a.t.Helper()
-	l := must1(client.New(client.Options{Hosts: []string{a.witness.Client()}}))(a.t)
+	l := must1(locker.New(locker.Options{Hosts: []string{a.witness.Client()}}))(a.t)
 	testwait.Within(a.t, 20*time.Second, what, func() error {
 		table, err := l.Table(a.t.Context())
 		if err == nil && !ok(table) {
@@ -202,7 +202,7 @@ func (a *arena) awaitTable(what string, ok func(client.Table) bool) {
 
 func (a *arena) awaitEmptyTable() {
 	a.t.Helper()
-	a.awaitTable("an empty table", func(table client.Table) bool { return len(table.Holds)+len(table.Waiters) == 0 })
+	a.awaitTable("an empty table", func(table locker.Table) bool { return len(table.Holds)+len(table.Waiters) == 0 })
 }
 
 func (c *caller) unblock() { must(c.t, c.blocker.Unlock(c.t.Context())) }

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testhost"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -203,9 +203,9 @@ func TestWhyNamesTheProcessThatPinsAHold(t *testing.T) {
 		{"", "pinned:"},
 	} {
 		lock := fmt.Sprint("lock", i)
-		holdWith(t, client.Options{
+		holdWith(t, locker.Options{
 			Hosts: []string{s.Nodes[0].Client()}, Locks: []string{lock}, Failover: 2 * time.Second,
-			Hooks: client.Hooks{Pinned: func() bool { return true }, PinnedBy: func() string { return c.by }},
+			Hooks: locker.Hooks{Pinned: func() bool { return true }, PinnedBy: func() string { return c.by }},
 		})
 		s.soon("lockctl why "+lock, c.want)
 	}

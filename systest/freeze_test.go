@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -234,8 +234,8 @@ func (s *site) startWriters() *writers {
 	for i, v := range s.volumes {
 		f, err := os.OpenFile(filepath.Join(v.dir, recordsFile), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 		must(s.t, err)
-		l, err := client.New(client.Options{
-			Hosts: []string{s.farm.Nodes[i].Client()}, Locks: []string{"records"}, User: fmt.Sprint("writer", i), HoldLimit: client.NoLimit,
+		l, err := locker.New(locker.Options{
+			Hosts: []string{s.farm.Nodes[i].Client()}, Locks: []string{"records"}, User: fmt.Sprint("writer", i), HoldLimit: locker.NoLimit,
 		})
 		must(s.t, err)
 		w.done.Go(func() {

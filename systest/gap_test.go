@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -24,8 +24,8 @@ const (
 
 	// turnTime limits the wait for a grant after a gap. It allows for the client's pause between tries.
 	// Once a client has found no server for transport.PlaceKept, that pause is up to twice
-	// client.DefaultConnectDelay.
-	turnTime = 2*client.DefaultConnectDelay + grantTime
+	// locker.DefaultConnectDelay.
+	turnTime = 2*locker.DefaultConnectDelay + grantTime
 )
 
 // TestWaitersSurviveANetworkGap cuts the network between clients and their only server for a
@@ -108,7 +108,7 @@ func TestFirstWaiterLeavesADeadNodeAndStaysFirst(t *testing.T) {
 
 // goWaiter is a Go client that waits for the lock "one".
 type goWaiter struct {
-	*client.Locker
+	*locker.Locker
 	user string
 	done chan struct{} // closed when Lock has returned
 	err  error         // the result of Lock
@@ -118,11 +118,11 @@ type goWaiter struct {
 func startGoWaiter(t *testing.T, user string, nodes ...*farm.Node) *goWaiter {
 	t.Helper()
 	waits := make(chan struct{})
-	o := client.Options{Locks: []string{"one"}, User: user, Hooks: client.Hooks{Waiting: func(string) { close(waits) }}}
+	o := locker.Options{Locks: []string{"one"}, User: user, Hooks: locker.Hooks{Waiting: func(string) { close(waits) }}}
 	for _, n := range nodes {
 		o.Hosts = append(o.Hosts, n.Client())
 	}
-	w := &goWaiter{Locker: must1(client.New(o))(t), user: user, done: make(chan struct{})}
+	w := &goWaiter{Locker: must1(locker.New(o))(t), user: user, done: make(chan struct{})}
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(func() { cancel(); <-w.done; w.Close() })
 	go func() {

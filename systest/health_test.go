@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -111,7 +111,7 @@ func TestServerShortensItsLogBeforeItRefusesLocks(t *testing.T) {
 		names = append(names, fmt.Sprint(i, strings.Repeat("x", 1000)))
 	}
 	lock := func() {
-		must(t, must1(client.Acquire(t.Context(), client.Options{Hosts: []string{n.Client()}, Locks: names}))(t).Close())
+		must(t, must1(locker.Acquire(t.Context(), locker.Options{Hosts: []string{n.Client()}, Locks: names}))(t).Close())
 	}
 	segments := func() int { return len(must1(filepath.Glob("/mnt/data/log/*.wal"))(t)) }
 	for segments() < 4 {

@@ -21,8 +21,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -59,7 +59,7 @@ type traffic struct {
 	contenders
 	t         *testing.T
 	ctx       context.Context
-	incumbent *client.Locker
+	incumbent *locker.Locker
 	next      chan error // gets the result of the waiter
 	stop      func()
 }
@@ -67,18 +67,18 @@ type traffic struct {
 func startTraffic(t *testing.T, f *farm.Farm, keyFile string) *traffic {
 	t.Helper()
 	tr := &traffic{t: t, ctx: limited(t, 10*time.Minute), next: make(chan error, 1)}
-	options := func(first int, user, lock string) client.Options {
-		o := client.Options{KeyFile: keyFile, User: user, Locks: []string{lock}, HoldLimit: client.NoLimit, ConnectTries: 100, ConnectDelay: 50 * time.Millisecond}
+	options := func(first int, user, lock string) locker.Options {
+		o := locker.Options{KeyFile: keyFile, User: user, Locks: []string{lock}, HoldLimit: locker.NoLimit, ConnectTries: 100, ConnectDelay: 50 * time.Millisecond}
 		for i := range f.Nodes {
 			o.Hosts = append(o.Hosts, f.Nodes[(first+i)%len(f.Nodes)].Client())
 		}
 		return o
 	}
-	tr.incumbent = must1(client.Acquire(tr.ctx, options(0, "incumbent", "secret-kept")))(t)
+	tr.incumbent = must1(locker.Acquire(tr.ctx, options(0, "incumbent", "secret-kept")))(t)
 	busy, cancel := context.WithCancel(tr.ctx)
 	var workers, waiter sync.WaitGroup
 	waiter.Go(func() {
-		l, err := client.Acquire(tr.ctx, options(1, "waiter", "secret-kept"))
+		l, err := locker.Acquire(tr.ctx, options(1, "waiter", "secret-kept"))
 		if err == nil {
 			err = l.Close()
 		}

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -274,16 +274,16 @@ func (m *deathTest) killHolder(ctx context.Context, i int) error {
 		return err
 	}
 	type grant struct {
-		l   *client.Locker
+		l   *locker.Locker
 		at  time.Time
 		err error
 	}
 	got := make(chan grant, 1)
 	waits := make(chan struct{}, 1)
 	go func() {
-		o := client.Options{
+		o := locker.Options{
 			Hosts: m.hosts(i + 1), Port: fmt.Sprint(home.Port), Locks: []string{lock}, User: "next-" + lock,
-			HoldLimit: client.NoLimit, ConnectTries: 1000, ConnectDelay: 10 * time.Millisecond,
+			HoldLimit: locker.NoLimit, ConnectTries: 1000, ConnectDelay: 10 * time.Millisecond,
 		}
 		o.Hooks.Waiting = func(string) {
 			select {
@@ -291,7 +291,7 @@ func (m *deathTest) killHolder(ctx context.Context, i int) error {
 			default:
 			}
 		}
-		l, err := client.Acquire(ctx, o)
+		l, err := locker.Acquire(ctx, o)
 		got <- grant{l, time.Now(), err}
 	}()
 	life := time.After(time.Hour)

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -50,7 +50,7 @@ func TestWaitersOpenNoConnections(t *testing.T) {
 	s := hostScene{t, start(t, farm.Options{Agents: 1}), t.TempDir()}
 	awaitLatestFormat(t, s.Farm)
 	agent := s.Nodes[1].Client()
-	holder := must1(client.New(client.Options{Hosts: []string{agent}, Locks: []string{"x"}}))(t)
+	holder := must1(locker.New(locker.Options{Hosts: []string{agent}, Locks: []string{"x"}}))(t)
 	must(t, holder.Lock(t.Context()))
 	defer holder.Close()
 
@@ -76,7 +76,7 @@ func TestWaitersOpenNoConnections(t *testing.T) {
 	})
 
 	// A waiter with an id of its choice also learns of the holds of its own process.
-	second := must1(client.New(client.Options{Hosts: []string{agent}, Locks: []string{"x"}, Request: [16]byte{1}}))(t)
+	second := must1(locker.New(locker.Options{Hosts: []string{agent}, Locks: []string{"x"}, Request: [16]byte{1}}))(t)
 	defer second.Close()
 	go func() { _ = second.Lock(context.Background()) }() // Close ends it
 	testwait.Within(t, time.Minute, "news of the own hold", func() error {

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -262,7 +262,7 @@ func (o *operator) replaceCluster() {
 	defer stop()
 	workers.Go(func() {
 		// The new cluster may have a hold that the client has already released. HoldLimit ends it.
-		options := client.Options{Hosts: []string{agent.Client()}, User: "worker", Locks: []string{"busy"}, HoldLimit: 2 * time.Second}
+		options := locker.Options{Hosts: []string{agent.Client()}, User: "worker", Locks: []string{"busy"}, HoldLimit: 2 * time.Second}
 		for ctx.Err() == nil { // requests fail while there is no cluster, but fences must always grow
 			if err := load.contend(ctx, options, 5*time.Millisecond); err != nil && strings.Contains(err.Error(), "follows fence") {
 				o.t.Error(err)

@@ -17,6 +17,7 @@ import (
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
@@ -39,9 +40,9 @@ func (d *desk) refused(n *farm.Node, code int, reason, pattern, script string) {
 }
 
 // keep takes a lock until the test ends.
-func (d *desk) keep(n *farm.Node, user, lock string) *client.Locker {
+func (d *desk) keep(n *farm.Node, user, lock string) *locker.Locker {
 	d.t.Helper()
-	l := must1(client.Acquire(d.t.Context(), client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: user, Locks: []string{lock}}))(d.t)
+	l := must1(locker.Acquire(d.t.Context(), locker.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: user, Locks: []string{lock}}))(d.t)
 	d.t.Cleanup(func() { _ = l.Close() }) // the test may have broken the lock
 	return l
 }
@@ -166,13 +167,13 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 			t.Errorf("another team sees the lock:\n%s", seen)
 		}
 		web := must1(admin.New(admin.Options{Addrs: []string{n.HTTP()}, KeyFile: d.path("client.key")}))(t)
-		if l := must1(web.LocksOn(t.Context(), client.FQDN()))(t); len(l.Holds) != 1 || l.Holds[0].Lock != "open" {
+		if l := must1(web.LocksOn(t.Context(), locker.FQDN()))(t); len(l.Holds) != 1 || l.Holds[0].Lock != "open" {
 			t.Errorf("the locks of a host over HTTP: got %+v, want only open", l)
 		}
-		other := must1(client.New(client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("client.key"), User: "bob"}))(t)
+		other := must1(locker.New(locker.Options{Hosts: []string{n.Client()}, KeyFile: d.path("client.key"), User: "bob"}))(t)
 		asker := must1(client.NewClient(client.Config{Hosts: []string{n.Client()}, KeyFile: d.path("client.key")}))(t)
 		defer asker.Close()
-		if holds, err := asker.Holders(t.Context(), "a/x"); !errors.Is(err, client.ErrRefused) {
+		if holds, err := asker.Holders(t.Context(), "a/x"); !errors.Is(err, locker.ErrRefused) {
 			t.Errorf("the holders of a hidden lock: got %+v, %v; want a refusal", holds, err)
 		}
 		if l := must1(other.HostTable(t.Context()))(t); len(l.Holds) != 1 || l.Holds[0].Lock != "open" {
@@ -203,7 +204,7 @@ func TestLockRulesKeepTeamsApart(t *testing.T) {
 	d.expect(0, "(?s)(command is lockersh\n.*){2}command is sh -c .*secret", `lockersh --lock args -- sh -c 'lockersh --lock args --try --verbose true; lockctl --token-file reader.token why args; lockctl why args; true' secret`)
 
 	n := f.Nodes[2]
-	both := must1(client.Acquire(t.Context(), client.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: "u", Locks: []string{"a/z", "free"}, All: true}))(t)
+	both := must1(locker.Acquire(t.Context(), locker.Options{Hosts: []string{n.Client()}, KeyFile: d.path("server.key"), User: "u", Locks: []string{"a/z", "free"}, All: true}))(t)
 	if got, err := ask(n.Client(), "user u\nlocks free\nUNLOCK", grantTime); err != nil || !strings.Contains(got, "error refused") {
 		t.Errorf("the release of a hold by its open lock: got %q, %v; want a refusal", got, err)
 	}
@@ -234,22 +235,22 @@ func hiddenCycle(d *desk, n *farm.Node) {
 	var waits sync.WaitGroup
 	defer waits.Wait()
 	defer cancel()
-	inside := func(outer *client.Locker, lock string) client.Options {
-		return client.Options{Hosts: []string{n.Client()}, Locks: []string{lock}, Inside: []transport.Outer{{Fence: outer.Fence(), ID: outer.Grant().ID}}}
+	inside := func(outer *locker.Locker, lock string) locker.Options {
+		return locker.Options{Hosts: []string{n.Client()}, Locks: []string{lock}, Inside: []transport.Outer{{Fence: outer.Fence(), ID: outer.Grant().ID}}}
 	}
 	closing := inside(d.keep(n, "h_3_bob", "last"), "first")
-	for _, o := range []client.Options{inside(d.keep(n, "h_1_ann", "first"), "a/hidden"), inside(d.keep(n, "h_2_ann", "a/hidden"), "last")} {
+	for _, o := range []locker.Options{inside(d.keep(n, "h_1_ann", "first"), "a/hidden"), inside(d.keep(n, "h_2_ann", "a/hidden"), "last")} {
 		queued := make(chan struct{})
 		o.KeyFile, o.Hooks.Waiting = d.path("server.key"), func(string) { close(queued) }
-		waits.Go(func() { _, _ = client.Acquire(ctx, o) }) // it ends with ctx
+		waits.Go(func() { _, _ = locker.Acquire(ctx, o) }) // it ends with ctx
 		<-queued
 	}
 	closing.User, closing.FailOnDeadlock = "h_3_bob", true
-	if _, err := client.Acquire(ctx, closing); !errors.Is(err, client.ErrDeadlock) || strings.Contains(err.Error(), "a/hidden") {
+	if _, err := locker.Acquire(ctx, closing); !errors.Is(err, locker.ErrDeadlock) || strings.Contains(err.Error(), "a/hidden") {
 		d.t.Errorf("got %v, want a deadlock without the name of the hidden lock", err)
 	}
 	closing.FailOnDeadlock = false
-	waits.Go(func() { _, _ = client.Acquire(ctx, closing) })
+	waits.Go(func() { _, _ = locker.Acquire(ctx, closing) })
 	d.awaitOutput("deadlock: the cycle has locks that the lock rules hide", "lockctl --key-file client.key why first")
 	if got, err := ask(n.Client(), "proto 2\nuser bob\nlocks first\nWHY", grantTime); err != nil || strings.Contains(got, "a/hidden") {
 		d.t.Errorf("WHY: got %q, %v; want no hidden name", got, err)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -26,7 +26,7 @@ func TestClientTriesTheNextServer(t *testing.T) {
 	t.Setenv("IPCLOCKER_HOST", strings.Join(append([]string{lead.Host}, others...), ":"))
 	t.Setenv("IPCLOCKER_PORT", fmt.Sprint(lead.Port))
 	ctx := limited(t, time.Minute)
-	l, err := client.Acquire(ctx, client.Options{Locks: []string{"one"}})
+	l, err := locker.Acquire(ctx, locker.Options{Locks: []string{"one"}})
 	must(t, err)
 	if !l.Locked() {
 		t.Error("the client does not have the lock")

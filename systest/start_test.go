@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -94,7 +94,7 @@ func TestExamplesOfTheManuals(t *testing.T) {
 	// Do the same with the Go client, which finds the node by its environment.
 	t.Setenv("IPCLOCKER_HOST", a.Host)
 	t.Setenv("IPCLOCKER_PORT", fmt.Sprint(a.Port))
-	l, err := client.Acquire(ctx, client.Options{Locks: []string{"one_per_machine"}})
+	l, err := locker.Acquire(ctx, locker.Options{Locks: []string{"one_per_machine"}})
 	must(t, err)
 	if !l.Locked() || l.Fence() == 0 {
 		t.Errorf("locked %v, fence %d; want the lock with a fence", l.Locked(), l.Fence())

@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testhost"
 	"github.com/lockerd/lockerd/internal/test/testwait"
@@ -180,8 +180,8 @@ func moveCheckpointedJob(t *testing.T) {
 // pinAndStandIn uses the Go client. Its holds have no Autounlock, so no node vouches for them.
 func pinAndStandIn(t *testing.T) {
 	y := newYard(t, farm.Options{})
-	options := func(user, lock string) client.Options {
-		return client.Options{Hosts: y.servers, User: user, Locks: []string{lock}, Failover: 2 * time.Second, Notice: time.Minute}
+	options := func(user, lock string) locker.Options {
+		return locker.Options{Hosts: y.servers, User: user, Locks: []string{lock}, Failover: 2 * time.Second, Notice: time.Minute}
 	}
 	var pinned atomic.Bool
 	var renewals atomic.Int32
@@ -192,36 +192,36 @@ func pinAndStandIn(t *testing.T) {
 	standIn := func() error { // for two renewals
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		o.Hooks = client.Hooks{Pinned: pinned.Load, Renewed: func(time.Duration) {
+		o.Hooks = locker.Hooks{Pinned: pinned.Load, Renewed: func(time.Duration) {
 			if renewals.Add(1)%2 == 0 {
 				cancel()
 			}
 		}}
-		return client.StandIn(ctx, o, grant)
+		return locker.StandIn(ctx, o, grant)
 	}
 	pinned.Store(true)
 	wantErrorIs(t, standIn(), context.Canceled)
-	_, err := client.Acquire(limited(t, 8*time.Second), options("next", "lock"))
+	_, err := locker.Acquire(limited(t, 8*time.Second), options("next", "lock"))
 	if err == nil {
 		t.Fatal("a pinned hold has failed over")
 	}
 	pinned.Store(false)
 	wantErrorIs(t, standIn(), context.Canceled)
 	next := holdWith(t, options("next", "lock"))
-	wantErrorIs(t, standIn(), client.ErrLost)
-	wantNotice(t, must1(client.Adopt(o, grant))(t), client.CauseFailover)
+	wantErrorIs(t, standIn(), locker.ErrLost)
+	wantNotice(t, must1(locker.Adopt(o, grant))(t), locker.CauseFailover)
 
 	// A new pin does not wait for the next renewal, which is hours away here.
 	o = options("holder", "slow")
 	var reported atomic.Bool
-	o.Failover, o.Hooks = 24*time.Hour, client.Hooks{Pinned: pinned.Load, PinnedBy: func() string { reported.Store(true); return "sudo" }}
+	o.Failover, o.Hooks = 24*time.Hour, locker.Hooks{Pinned: pinned.Load, PinnedBy: func() string { reported.Store(true); return "sudo" }}
 	holdWith(t, o)
 	pinned.Store(true)
 	testwait.Within(t, time.Minute, "the report of the pin", isTrue(reported.Load))
 
 	o = options("next", "lock")
 	o.HoldLimit, o.Locks = time.Second, []string{"limited"}
-	wantErrorIs(t, client.StandIn(limited(t, 30*time.Second), o, holdWith(t, o).Grant()), client.ErrLost)
+	wantErrorIs(t, locker.StandIn(limited(t, 30*time.Second), o, holdWith(t, o).Grant()), locker.ErrLost)
 	must(t, next.Unlock(t.Context()))
 }
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/access"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // This file has the promises of access control: a holder can use every node, and a stranger can break no hold. If a node
@@ -43,7 +43,7 @@ func (f *fates) judgeScriptCalls(j *fateJob, inContact bool, limit func(time.Dur
 // judgeScriptAnswer gets the result of a renewal or a release.
 func (f *fates) judgeScriptAnswer(j *fateJob, err error) {
 	h := j.hold()
-	if !errors.Is(err, client.ErrRefused) || !h.stands() || !h.lost.IsZero() {
+	if !errors.Is(err, locker.ErrRefused) || !h.stands() || !h.lost.IsZero() {
 		return
 	}
 	exceedsPool := !j.ended && j.exceedsMaxHold(func(l *timeline) bool { return l.wasSo(j.began, time.Now()) })

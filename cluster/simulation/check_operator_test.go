@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // This file has the promises of an operator's commands. A command counts from its log entry. Everything here needs f.mu.
@@ -151,7 +151,7 @@ var cancelExcuses = []excuse{
 }
 
 var isCancelled = excuse{statusesPage, "has dropped the request", func(j *fateJob, _ *holdFate) bool {
-	return j.isRefusedWith(client.ErrCancelled) && j.isDropped()
+	return j.isRefusedWith(locker.ErrCancelled) && j.isDropped()
 }}
 
 // noteExtension replaces the time limit of a reservation: see [fateJob.hasReachedLimit].

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
@@ -99,7 +99,7 @@ func (j *fateJob) awaitsResult() bool { return !j.request.Try && j.hasNewOnceRul
 
 // hasTimedOutBehindItsRun is true only if the table has seen the call give up while the run of its job held the lock.
 func (j *fateJob) hasTimedOutBehindItsRun() bool {
-	hasWaited := j.request.Once > 0 && !j.request.Retry && j.awaitsResult() && j.undisturbed() && j.isRefusedWith(client.ErrTimeout)
+	hasWaited := j.request.Once > 0 && !j.request.Retry && j.awaitsResult() && j.undisturbed() && j.isRefusedWith(locker.ErrTimeout)
 	return hasWaited && j.hasRival(func(r *fateJob) bool {
 		h := r.lastHold()
 		outlastsWait := !h.over || h.ended.After(j.leftQueue)
@@ -109,7 +109,7 @@ func (j *fateJob) hasTimedOutBehindItsRun() bool {
 }
 
 // isToldOfSuccess reports whether the call was skipped with the status 0.
-func (j *fateJob) isToldOfSuccess() bool { return errors.Is(j.charge.refusal, client.ErrSkipped) }
+func (j *fateJob) isToldOfSuccess() bool { return errors.Is(j.charge.refusal, locker.ErrSkipped) }
 
 // mayReportSuccess is true for finished work, and for a command that has obeyed a signal with the status 0.
 func (j *fateJob) mayReportSuccess() bool {
@@ -288,8 +288,8 @@ func (f *fates) judgeRefusal(j *fateJob, err error) {
 }
 
 func (j *fateJob) isRefusedWith(targets ...error) bool {
-	if errors.As(j.charge.refusal, new(*client.RunFailedError)) {
-		return slices.Contains(targets, client.ErrSkipped)
+	if errors.As(j.charge.refusal, new(*locker.RunFailedError)) {
+		return slices.Contains(targets, locker.ErrSkipped)
 	}
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(j.charge.refusal, target) })
 }
@@ -325,7 +325,7 @@ var refusalExcuses = []excuse{
 		if j.hinderedSince(j.task.asked) {
 			arrived = time.Now()
 		}
-		return j.isRefusedWith(client.ErrRefused) && j.exceedsMaxHold(func(l *timeline) bool { return l.wasSo(j.task.asked, arrived) })
+		return j.isRefusedWith(locker.ErrRefused) && j.exceedsMaxHold(func(l *timeline) bool { return l.wasSo(j.task.asked, arrived) })
 	}},
 	{statusesPage, "signal n ended the command, or it ended the program itself during the wait for an answer", func(j *fateJob, _ *holdFate) bool {
 		return j.task.cancelled && j.isRefusedWith(context.Canceled)
@@ -334,22 +334,22 @@ var refusalExcuses = []excuse{
 		return j.task.lackedTasks && j.isRefusedWith(errNoTasks)
 	}},
 	{lockershPage, "by default, and with `--once --try` | after 90 s", func(j *fateJob, _ *holdFate) bool {
-		return j.isRefusedWith(client.ErrNoServer) && j.task.hindered.divideLast(connectPatience).longestClear < reconnectTime
+		return j.isRefusedWith(locker.ErrNoServer) && j.task.hindered.divideLast(connectPatience).longestClear < reconnectTime
 	}},
 	{lockershPage, "`--try` or `-n` | after 5 s", func(j *fateJob, _ *holdFate) bool {
 		isHasty := j.request.Try && j.request.Once == 0
-		return j.isRefusedWith(client.ErrNoServer) && isHasty && j.task.hindered.divideLast(5*time.Second).clear == 0
+		return j.isRefusedWith(locker.ErrNoServer) && isHasty && j.task.hindered.divideLast(5*time.Second).clear == 0
 	}},
 	{lockershPage, "try all servers N times, with this delay between the tries", func(j *fateJob, _ *holdFate) bool {
-		return j.isRefusedWith(client.ErrNoServer) && j.has("connect-tries") && j.hinderedSince(time.Now())
+		return j.isRefusedWith(locker.ErrNoServer) && j.has("connect-tries") && j.hinderedSince(time.Now())
 	}},
 	{lockershPage, "[give up](#waiting) at once, or after this time", func(j *fateJob, _ *holdFate) bool {
 		isDue := j.request.Try || j.hasWaitedEnough()
 		hasCause := j.hasMetObstacle() || j.hinderedSince(j.task.asked)
-		return j.isRefusedWith(client.ErrBusy, client.ErrTimeout) && isDue && hasCause
+		return j.isRefusedWith(locker.ErrBusy, locker.ErrTimeout) && isDue && hasCause
 	}},
 	{lockershPage, "[skip the command](#once-per-schedule) if another run began within this time", func(j *fateJob, _ *holdFate) bool {
-		return j.isRefusedWith(client.ErrSkipped) && j.hasRival(func(r *fateJob) bool {
+		return j.isRefusedWith(locker.ErrSkipped) && j.hasRival(func(r *fateJob) bool {
 			grantCounts := !j.request.Retry && (r.granted || !r.began.IsZero())
 			switch {
 			case !j.mayBeSkippedBy(r):
@@ -368,7 +368,7 @@ var refusalExcuses = []excuse{
 		})
 	}},
 	{statusesPage, "`--once` has met the run of [another program or user]", func(j *fateJob, _ *holdFate) bool {
-		return j.request.Once > 0 && j.isRefusedWith(client.ErrRefused) && j.hasRival(func(r *fateJob) bool {
+		return j.request.Once > 0 && j.isRefusedWith(locker.ErrRefused) && j.hasRival(func(r *fateJob) bool {
 			return j.sharesScheduleWith(r) && !j.isSameOnceJob(r) && r.lastHold().job != nil
 		})
 	}},
@@ -377,23 +377,23 @@ var refusalExcuses = []excuse{
 			return j.mayBeSkippedBy(r) && !r.undisturbed() && r.hasHad(func(*holdFate) bool { return true })
 		}
 		isFalseSuccess := j.awaitsResult() && j.isToldOfSuccess()
-		isSkipped := j.isRefusedWith(client.ErrSkipped) && !isFalseSuccess
+		isSkipped := j.isRefusedWith(locker.ErrSkipped) && !isFalseSuccess
 		return isSkipped && (hasUnusedGrant(j) || j.hasRival(hasUnusedGrant))
 	}},
 	{statusesPage, "has come, and the command was not run", func(j *fateJob, _ *holdFate) bool {
-		return j.isRefusedWith(client.ErrReplaced, client.ErrLost, request.ErrGrantEnded) && j.isSuperseded()
+		return j.isRefusedWith(locker.ErrReplaced, locker.ErrLost, request.ErrGrantEnded) && j.isSuperseded()
 	}},
 	{statusesPage, "the [lock was lost](lockersh.md#when-the-lock-is-lost), also to a newer job", func(j *fateJob, _ *holdFate) bool {
 		isLost := j.hasHad(func(h *holdFate) bool { return !h.lost.IsZero() })
 		timeIsOver := j.granted && (j.mayLoseLease() || j.hasReachedLimit())
-		return j.isRefusedWith(client.ErrLost, client.ErrStale, errLate, request.ErrGrantEnded) && (isLost || timeIsOver)
+		return j.isRefusedWith(locker.ErrLost, locker.ErrStale, errLate, request.ErrGrantEnded) && (isLost || timeIsOver)
 	}},
 	{lockershPage, "A job pauses when no server has answered for three quarters of its failover time", func(j *fateJob, _ *holdFate) bool {
 		term := j.terms.Failover
 		return j.isRefusedWith(errLate) && j.failover && j.task.hindered.divideLast(term).longestAffected >= term*4/10
 	}},
 	{statusesPage, "the program itself failed; its message says why", func(j *fateJob, _ *holdFate) bool {
-		return j.shepherdKilled && j.isRefusedWith(errNoShepherd, client.ErrLost, client.ErrRefused)
+		return j.shepherdKilled && j.isRefusedWith(errNoShepherd, locker.ErrLost, locker.ErrRefused)
 	}},
 	{lockershPage, "`--for` waits for it for up to 30 s", func(j *fateJob, _ *holdFate) bool {
 		nodeIsAway := j.host.hindered.divideLast(nodeRestartTime).longestClear < reconnectTime
@@ -401,7 +401,7 @@ var refusalExcuses = []excuse{
 	}},
 	{lockershPage, "or if that hold is ending, as after a break or at its time limit", func(j *fateJob, _ *holdFate) bool {
 		isEnding := j.hasHad(func(h *holdFate) bool { return !h.lost.IsZero() }) // the answer with its grant has not arrived
-		return j.isRefusedWith(client.ErrRefused) && j.has("for") && isEnding
+		return j.isRefusedWith(locker.ErrRefused) && j.has("for") && isEnding
 	}},
 	{lockershPage, "To get that time, give `--notice` yourself. This needs a node on the host", func(j *fateJob, _ *holdFate) bool {
 		now := time.Now()
@@ -409,15 +409,15 @@ var refusalExcuses = []excuse{
 		return j.isRefusedWith(errUnwatched) && j.has("hold") && lacksNode
 	}},
 	{"guides/pools.md", "A request for more than the cap is refused, and so is one for the whole pool", func(j *fateJob, _ *holdFate) bool {
-		return j.isRefusedWith(client.ErrRefused) && j.lender() == nil && j.size() > j.lowestCap(j.task.asked)
+		return j.isRefusedWith(locker.ErrRefused) && j.lender() == nil && j.size() > j.lowestCap(j.task.asked)
 	}},
 	{statusesPage, "the ticket is stale", func(j *fateJob, _ *holdFate) bool {
-		isStale := j.isRefusedWith(client.ErrStale) && !j.hasHad((*holdFate).stands)
-		isRefused := isStale || j.isRefusedWith(client.ErrLost, request.ErrGrantEnded)
+		isStale := j.isRefusedWith(locker.ErrStale) && !j.hasHad((*holdFate).stands)
+		isRefused := isStale || j.isRefusedWith(locker.ErrLost, request.ErrGrantEnded)
 		return isRefused && j.hasLostParent()
 	}},
 	{lockershPage, "but not on a drained host", func(j *fateJob, _ *holdFate) bool {
-		namesDrain := j.isRefusedWith(client.ErrRefused) && strings.Contains(j.charge.refusal.Error(), "is drained")
+		namesDrain := j.isRefusedWith(locker.ErrRefused) && strings.Contains(j.charge.refusal.Error(), "is drained")
 		return j.has("ticket") && namesDrain && j.host.drained.wasSo(j.task.asked, time.Now())
 	}},
 	{lockctlPage, "A job without `--take` would get all slots, and is refused", func(j *fateJob, _ *holdFate) bool {
@@ -427,9 +427,9 @@ var refusalExcuses = []excuse{
 		}
 		stopped := j.stoppedSlots(j.task.asked, time.Now())
 		hasStoppedSlot := overlap(lender.grant.Slots, stopped) || !lender.takesSlots() && len(stopped) > 0
-		return j.isRefusedWith(client.ErrRefused) && hasStoppedSlot
+		return j.isRefusedWith(locker.ErrRefused) && hasStoppedSlot
 	}},
 	{lockershPage, "A request that does not fit each lock that it names is refused", func(j *fateJob, _ *holdFate) bool {
-		return j.parent != nil && j.isRefusedWith(client.ErrRefused) && int(j.request.Take) > len(j.parent.grant.Slots)
+		return j.parent != nil && j.isRefusedWith(locker.ErrRefused) && int(j.request.Take) > len(j.parent.grant.Slots)
 	}},
 }

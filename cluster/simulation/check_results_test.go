@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/history"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // This file compares lockctl jobs --lock LOCK --job NAME --check with the work that the calls of that name have done.
@@ -103,7 +103,7 @@ func (j *fateJob) hasDoneItsWork() bool { return j.hasSucceeded() && !j.noRun }
 func (j *fateJob) isUnwanted() bool {
 	newer := j.host.allJobs[slices.Index(j.host.allJobs, j)+1:]
 	hasNext := slices.ContainsFunc(newer, func(next *fateJob) bool { return next.task == j.task })
-	isDropped := j.skipped || j.waitCause == schema.CauseCancelled || j.waitCause == schema.CauseReplaced || j.isRefusedWith(client.ErrSkipped, client.ErrReplaced, client.ErrBusy)
+	isDropped := j.skipped || j.waitCause == schema.CauseCancelled || j.waitCause == schema.CauseReplaced || j.isRefusedWith(locker.ErrSkipped, locker.ErrReplaced, locker.ErrBusy)
 	asksAgain := j.noRun && hasNext
 	neverBegins := j.began.IsZero() && (isDropped || j.hasTimedOutBehindItsRun())
 	return neverBegins || asksAgain

@@ -7,10 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -38,10 +37,10 @@ func (j *fateJob) runLockersh() error {
 const awayTime = time.Second
 
 // leave keeps the call known while it has no request.
-func (p *fateProcess) leave(l *client.Locker) {
+func (p *fateProcess) leave(l *locker.Locker) {
 	ctx, cancel := context.WithTimeout(p.kernel.host.ctx, awayTime)
 	defer cancel()
-	lockers.NoteAway(ctx, l, "it has left the queue")
+	l.NoteAway(ctx, "it has left the queue")
 	p.away.Store(l)
 }
 
@@ -52,23 +51,23 @@ func (p *fateProcess) comeBack() {
 	}
 	ctx, cancel := context.WithTimeout(p.kernel.host.ctx, awayTime)
 	defer cancel()
-	lockers.ComeBack(ctx, l)
+	l.ComeBack(ctx)
 }
 
 // reportFailure tells the cluster that lockersh ends without a run, unless the cluster knows that, or it is no failure.
-func (p *fateProcess) reportFailure(o client.Options, status int, err error) {
+func (p *fateProcess) reportFailure(o locker.Options, status int, err error) {
 	hasRun, isUnrestored := false, false
 	p.do(func() { hasRun, isUnrestored = !p.job.began.IsZero(), p.job.noRun && status == holder.StatusTempFail })
-	silent := []error{client.ErrNoServer, client.ErrSkipped, client.ErrReplaced, client.ErrCancelled, client.ErrBusy, client.ErrTimeout}
-	isRefused := err != nil && !hasRun && !errors.As(err, new(*client.RunFailedError)) && !slices.ContainsFunc(silent, func(target error) bool { return errors.Is(err, target) })
+	silent := []error{locker.ErrNoServer, locker.ErrSkipped, locker.ErrReplaced, locker.ErrCancelled, locker.ErrBusy, locker.ErrTimeout}
+	isRefused := err != nil && !hasRun && !errors.As(err, new(*locker.RunFailedError)) && !slices.ContainsFunc(silent, func(target error) bool { return errors.Is(err, target) })
 	if !isRefused && !isUnrestored {
-		if !errors.Is(err, client.ErrNoServer) {
+		if !errors.Is(err, locker.ErrNoServer) {
 			p.comeBack()
 		}
 		return
 	}
 	o.Simulated = p.client(p)
-	l, err := client.New(o)
+	l, err := locker.New(o)
 	if err != nil {
 		return
 	}
@@ -104,15 +103,15 @@ func (j *fateJob) findTasks() *keep.Failure {
 // fateAttempt implements keep.Attempt.
 type fateAttempt struct {
 	*fateHandle
-	lock    *client.Locker
-	giveWay chan client.Loss
+	lock    *locker.Locker
+	giveWay chan locker.Loss
 
 	otherRun uint64 // see keep.LastOtherRun
 }
 
 // prepareAttempt implements keep.Call.Prepare for a lockersh.
-func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure *keep.Failure) {
-	a := &fateAttempt{giveWay: make(chan client.Loss, 1)}
+func (p *fateProcess) prepareAttempt(o *locker.Options) (_ keep.Attempt, failure *keep.Failure) {
+	a := &fateAttempt{giveWay: make(chan locker.Loss, 1)}
 	p.do(func() {
 		failure = failureOf(p.job.host.ctx.Err())
 		if failure != nil {
@@ -127,11 +126,11 @@ func (p *fateProcess) prepareAttempt(o *client.Options) (_ keep.Attempt, failure
 			return
 		}
 		if !j.shepherd.lives() {
-			j.shepherd, j.work, j.grant = p.kernel.spawn(j), fateWork{}, client.Grant{}
+			j.shepherd, j.work, j.grant = p.kernel.spawn(j), fateWork{}, locker.Grant{}
 		}
 		a.fateHandle, o.User, o.Simulated = j.newHandle(p), j.owner, p.client(j.shepherd)
 		if j.saves {
-			o.Hooks.GiveWay = func(why client.Loss) { offer(a.giveWay, why) }
+			o.Hooks.GiveWay = func(why locker.Loss) { offer(a.giveWay, why) }
 		}
 	})
 	return a, failure
@@ -148,11 +147,11 @@ func (j *fateJob) passOn() {
 
 func (a *fateAttempt) Abandon() { a.Close() }
 
-func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
+func (a *fateAttempt) Await(o locker.Options) (*locker.Locker, *keep.Failure) {
 	if a.process.away.Load() != nil {
 		o.Hooks.Place = func(int) { a.process.comeBack() }
 	}
-	l, err := client.New(o)
+	l, err := locker.New(o)
 	if err != nil {
 		return nil, failureOf(err)
 	}
@@ -173,7 +172,7 @@ func (a *fateAttempt) Await(o client.Options) (*client.Locker, *keep.Failure) {
 	return l, failureOf(err)
 }
 
-func (a *fateAttempt) Frontend(l *client.Locker) keep.Frontend {
+func (a *fateAttempt) Frontend(l *locker.Locker) keep.Frontend {
 	front := a.job.withLog(a.frontend(l), l)
 	front.GiveWay = a.giveWay
 	front.SaveJob = func() { a.process.do(a.job.saveOrEnd) }

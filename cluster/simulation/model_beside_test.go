@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -26,7 +26,7 @@ type fateCommand struct {
 // runBeside is the main function of the holder's process.
 func (j *fateJob) runBeside() error {
 	f, p := j.host.fates, j.shepherd
-	l, err := client.Acquire(f.ctx, j.askOptions(p))
+	l, err := locker.Acquire(f.ctx, j.askOptions(p))
 	if err != nil {
 		p.reportFailure(j.askOptions(p), holder.StatusUnavailable, err)
 		p.do(j.wrapper.exit)
@@ -53,7 +53,7 @@ func (j *fateJob) runBeside() error {
 		keep.RunKeeper(f.ctx, j.terms, l, c, front)
 		return nil
 	}
-	// lockersh itself stays to repeat a failed release. But client.Settle would wait for those of all jobs here.
+	// lockersh itself stays to repeat a failed release. But locker.Settle would wait for those of all jobs here.
 	var release holder.Release
 	front.Trace = func(step any) {
 		c.trace(step)
@@ -191,7 +191,7 @@ func (b blow) killParent() {
 }
 
 // noteCutShort tells the cluster that only such a child keeps the lock.
-func (c fateCommand) noteCutShort(ctx context.Context, l *client.Locker) {
+func (c fateCommand) noteCutShort(ctx context.Context, l *locker.Locker) {
 	select {
 	case <-c.ended:
 	case <-ctx.Done():
@@ -203,7 +203,7 @@ func (c fateCommand) noteCutShort(ctx context.Context, l *client.Locker) {
 			continue
 		}
 		err := l.KeptFor(ctx, fact.KeptCutShort, "a child")
-		if !errors.Is(err, client.ErrNoServer) {
+		if !errors.Is(err, locker.ErrNoServer) {
 			c.process.do(func() { c.job.host.reached["call cut-short"] = true })
 			return
 		}

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -36,8 +36,8 @@ func (j *fateJob) runRelay(c *fateContainer) {
 	note := func(text string) (settled bool) {
 		ctx, cancel := context.WithTimeout(f.ctx, 2*time.Second)
 		defer cancel()
-		err := client.NoteOutside(ctx, o, j.grant.Fence, text)
-		return err == nil || errors.Is(err, client.ErrLost) || f.ctx.Err() != nil
+		err := locker.NoteOutside(ctx, o, j.grant.Fence, text)
+		return err == nil || errors.Is(err, locker.ErrLost) || f.ctx.Err() != nil
 	}
 	noted := note("a container")
 	c.relay.do(func() {

@@ -7,10 +7,10 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
@@ -77,7 +77,7 @@ func (h *fateHandle) Job() keep.Job {
 }
 
 // frontend also sees to it that the Locker is closed.
-func (h *fateHandle) frontend(l *client.Locker) keep.Frontend {
+func (h *fateHandle) frontend(l *locker.Locker) keep.Frontend {
 	j, do := h.job, h.process.do
 	j.host.closeAtEnd(l)
 	return keep.Frontend{
@@ -108,7 +108,7 @@ func (h *fateHandle) trace(step any) {
 }
 
 // closeAtEnd closes a Locker when the simulation is over. A real process leaves that to its kernel.
-func (f *fates) closeAtEnd(l *client.Locker) {
+func (f *fates) closeAtEnd(l *locker.Locker) {
 	f.tasks.Go(func() {
 		<-f.ctx.Done()
 		_ = l.Close()
@@ -258,7 +258,7 @@ type fateAnchorCopy struct {
 	open    *fateAnchor // nil if the process has none
 }
 
-func (c *fateAnchorCopy) Take(ctx context.Context, l *client.Locker) error {
+func (c *fateAnchorCopy) Take(ctx context.Context, l *locker.Locker) error {
 	fresh := new(fateAnchor)
 	_, err := l.Anchor(context.WithValue(ctx, anchorKey{}, fresh))
 	if err == nil {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/raftstore"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
@@ -122,7 +122,7 @@ func (f *fates) endHosts() {
 	for _, k := range f.soleTies {
 		k.Close()
 	}
-	_ = client.Settle(context.Background())
+	_ = locker.Settle(context.Background())
 	for _, h := range f.hosts {
 		f.locked(h.killNode)
 		if h.clone != nil {

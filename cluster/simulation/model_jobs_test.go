@@ -15,6 +15,7 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // A fateTask is what the attempts of one lockersh have in common.
@@ -66,7 +67,7 @@ type fateJob struct {
 	nesting
 
 	ticket         string       // for its guests
-	grant          client.Grant // zero while it waits
+	grant          locker.Grant // zero while it waits
 	granted        bool         // the table has granted its request
 	skipped        bool         // the table has skipped it; judgeRefusal checks the reason when the job hears of that
 	began          time.Time    // zero until its work starts
@@ -135,7 +136,7 @@ func (j *fateJob) reportsStatus() bool {
 func (j *fateJob) workInProgram(h *client.Hold) (err error) {
 	f := j.host.fates
 	j.wrapper.do(func() {
-		j.grant = client.Grant{Fence: h.Fence(), Slots: h.SlotsOf(j.lock), Since: j.wrapper.kernel.uptime()}
+		j.grant = locker.Grant{Fence: h.Fence(), Slots: h.SlotsOf(j.lock), Since: j.wrapper.kernel.uptime()}
 		j.begin()
 	})
 	if j.awaitEnd(h.Context().Done()) {
@@ -225,7 +226,7 @@ func (f *fates) newJob(kind *holderKind, plan plannedJob, h *fateHost, parent *f
 	}
 	j.owner = fmt.Sprintf("%s_1_user%d", j.id, plan.dice/7%2)
 	if kind.has("program") { // a client.Client chooses its owner itself
-		j.owner = client.DefaultUser(1)
+		j.owner = locker.DefaultUser(1)
 	}
 	j.inheritContact()
 	j.task.waiting, j.task.stopWaiting = context.WithCancel(f.ctx)

@@ -11,12 +11,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -152,7 +152,7 @@ func (k *fateKernel) Close() error { return nil }
 // fateProcess is a process that runs a client. Goroutines cannot be stopped or killed. So they wait in
 // awaitTurn whenever they use the kernel, and those of a dead process wait until the simulation is over.
 type fateProcess struct {
-	away atomic.Pointer[client.Locker] // has the note that the call of this lockersh is away
+	away atomic.Pointer[locker.Locker] // has the note that the call of this lockersh is away
 
 	kernel *fateKernel
 	pid    int32

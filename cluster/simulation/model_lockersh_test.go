@@ -6,12 +6,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,7 +19,7 @@ import (
 // This file has the two processes that run package keep for a command: lockersh and its shepherd.
 
 // holdOptions returns the options with which one of the job's processes renews the hold.
-func (j *fateJob) holdOptions(p *fateProcess) client.Options {
+func (j *fateJob) holdOptions(p *fateProcess) locker.Options {
 	named := j.shepherd
 	if j.library {
 		named = j.wrapper
@@ -28,14 +28,14 @@ func (j *fateJob) holdOptions(p *fateProcess) client.Options {
 	if j.grant.Locks != nil {
 		locks = j.grant.Locks
 	}
-	return client.Options{
+	return locker.Options{
 		Simulated: p.client(named), Hosts: j.host.servers(), Locks: locks, User: j.owner,
 		Autounlock: true, HoldLimit: r.HoldLimit, Lease: r.Lease, Failover: r.Failover, Notice: r.Notice, Once: r.Once,
 	}
 }
 
 // askOptions returns the options of the job's request.
-func (j *fateJob) askOptions(p *fateProcess) client.Options {
+func (j *fateJob) askOptions(p *fateProcess) locker.Options {
 	o, own := j.request, j.holdOptions(p)
 	o.Simulated, o.Hosts, o.Locks, o.User, o.Record = own.Simulated, own.Hosts, j.locks(), own.User, !j.reserves()
 	o.Job.Name, o.Job.Arguments = j.givenName(), j.arguments()
@@ -125,7 +125,7 @@ func (j *fateJob) adoption(p *fateProcess) keep.Adoption {
 	a := keep.Adoption{Options: j.holdOptions(p)}
 	nodetest.Must(j.host.t, json.Unmarshal(j.work.will, &a.Terms))
 	g := &j.grant // work.Will has only these fields of it
-	a.Grant = client.Grant{Locks: a.Options.Locks, Fence: g.Fence, ID: g.ID, Since: g.Since, Slots: g.Slots, Takes: g.Takes}
+	a.Grant = locker.Grant{Locks: a.Options.Locks, Fence: g.Fence, ID: g.ID, Since: g.Since, Slots: g.Slots, Takes: g.Takes}
 	return a
 }
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -72,7 +72,7 @@ func (f *fates) judgeWarning(j *fateJob, cycle string) {
 }
 
 var failsOnDeadlock = excuse{lockershPage, "fail instead of waiting in a [deadlock]", func(j *fateJob, _ *holdFate) bool {
-	return j.isRefusedWith(client.ErrDeadlock) && j.request.FailOnDeadlock && j.mayHaveDeadlocked()
+	return j.isRefusedWith(locker.ErrDeadlock) && j.request.FailOnDeadlock && j.mayHaveDeadlocked()
 }}
 
 // mayHaveDeadlocked counts each nested call whose outer job has had its hold during this call's wait.

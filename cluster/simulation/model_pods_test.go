@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -43,7 +43,7 @@ func (b blow) restartPod() {
 }
 
 // syncForKilledHolders runs while lockersh waits. It leaves out the minutes in which the real one watches the file server.
-func (p *fateProcess) syncForKilledHolders(ctx context.Context, l *client.Locker) {
+func (p *fateProcess) syncForKilledHolders(ctx context.Context, l *locker.Locker) {
 	confirmed := make(map[[2]uint64]bool)
 	for ctxtime.Sleep(ctx, 3*time.Second) == nil {
 		holds, _ := l.Obstacles()
@@ -59,7 +59,7 @@ func (p *fateProcess) syncForKilledHolders(ctx context.Context, l *client.Locker
 				p.do(func() { p.kernel.host.reached["call waiter-syncs"] = true })
 				err = l.ConfirmWrites(ctx, h)
 			}
-			confirmed[[2]uint64{h.Fence, h.Writes.Gone}] = !errors.Is(err, client.ErrNoServer)
+			confirmed[[2]uint64{h.Fence, h.Writes.Gone}] = !errors.Is(err, locker.ErrNoServer)
 		}
 	}
 }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -16,7 +16,7 @@ import (
 const outputTime = 2 * time.Second
 
 // withLog lets the frontend send the end of the log before the release.
-func (j *fateJob) withLog(front keep.Frontend, l *client.Locker) keep.Frontend {
+func (j *fateJob) withLog(front keep.Frontend, l *locker.Locker) keep.Frontend {
 	if !j.has("log") {
 		return front
 	}

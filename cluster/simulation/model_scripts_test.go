@@ -9,12 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,13 +24,13 @@ import (
 // runReserve reserves the lock, and ends the reservation when its time is over.
 func (j *fateJob) runReserve() error {
 	f, p := j.host.fates, j.wrapper
-	l, err := client.New(j.askOptions(p))
+	l, err := locker.New(j.askOptions(p))
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	var r client.Reservation
-	err = l.Reserve(f.ctx, func(got client.Reservation) error {
+	var r locker.Reservation
+	err = l.Reserve(f.ctx, func(got locker.Reservation) error {
 		r = got
 		return nil
 	})
@@ -39,7 +38,7 @@ func (j *fateJob) runReserve() error {
 		return err
 	}
 	p.do(func() {
-		j.ticket, j.grant = r.Ticket, client.Grant{Locks: r.Locks, Fence: r.Fence, Slots: r.Slots, Since: p.kernel.uptime()}
+		j.ticket, j.grant = r.Ticket, locker.Grant{Locks: r.Locks, Fence: r.Fence, Slots: r.Slots, Since: p.kernel.uptime()}
 		j.begin()
 	})
 	j.awaitEnd(nil)
@@ -85,7 +84,7 @@ func (j *fateJob) runFor() error {
 		j.runIn(j.wrapper, func() error { return j.runScript(told) })
 	})
 	o.ConnectTries = 1
-	l, err := client.New(o)
+	l, err := locker.New(o)
 	if err != nil {
 		return err
 	}
@@ -107,19 +106,19 @@ func (j *fateJob) runFor() error {
 }
 
 // scriptOptions returns the options of a call with --for that names these locks. Its id is public, so it has a secret too.
-func (j *fateJob) scriptOptions(p *fateProcess, locks []string) client.Options {
+func (j *fateJob) scriptOptions(p *fateProcess, locks []string) locker.Options {
 	o := j.askOptions(p)
 	o.Locks, o.Request = locks, transport.RequestOfProcess(j.wrapper.pid, o.Simulated.Start, o.Simulated.Boot, locks)
-	lockers.SetSecret(&o, md5.Sum([]byte(j.id)))
+	o.Secret = md5.Sum([]byte(j.id))
 	return o
 }
 
 // lockForScript takes the lock, and makes sure that a node watches the script.
-func (j *fateJob) lockForScript(o client.Options) (client.Grant, error) {
+func (j *fateJob) lockForScript(o locker.Options) (locker.Grant, error) {
 	f, anchor := j.host.fates, fateAnchorCopy{process: j.shepherd}
-	l, err := client.Acquire(f.ctx, o)
+	l, err := locker.Acquire(f.ctx, o)
 	if err != nil {
-		return client.Grant{}, err
+		return locker.Grant{}, err
 	}
 	defer l.Close()
 	defer anchor.Close()
@@ -129,7 +128,7 @@ func (j *fateJob) lockForScript(o client.Options) (client.Grant, error) {
 		err = anchor.Take(ctx, l)
 		cancel()
 		switch {
-		case err == nil, errors.Is(err, client.ErrLost), f.ctx.Err() != nil:
+		case err == nil, errors.Is(err, locker.ErrLost), f.ctx.Err() != nil:
 			return grant, err
 		case time.Now().After(giveUp), j.has("hold"): // the time limit runs already
 			return grant, fmt.Errorf("%w: %v", errUnwatched, err)
@@ -159,7 +158,7 @@ func (j *fateJob) runScript(told latch) error {
 	o.Simulated.Start = 0 // otherwise Relinquish would look for the process in the real /proc
 	ctx, cancel := context.WithTimeout(f.ctx, holder.ReleaseTime)
 	defer cancel()
-	return j.callInScript(ctx, o, (*client.Locker).Relinquish)
+	return j.callInScript(ctx, o, (*locker.Locker).Relinquish)
 }
 
 // releasesChosenLock is true for a script that calls --release with --lock $LOCKER_LOCK.
@@ -200,12 +199,12 @@ func (j *fateJob) renewLimit() {
 		j.wrapper.await(ctx, hasLost)
 		cancel()
 	})
-	_ = j.callInScript(ctx, j.scriptOptions(j.wrapper, j.locks()), (*client.Locker).Lock) // the script works on
+	_ = j.callInScript(ctx, j.scriptOptions(j.wrapper, j.locks()), (*locker.Locker).Lock) // the script works on
 }
 
 // callInScript is a further lockersh of the script, which renews or releases its hold.
-func (j *fateJob) callInScript(ctx context.Context, o client.Options, call func(*client.Locker, context.Context) error) error {
-	l, err := client.New(o)
+func (j *fateJob) callInScript(ctx context.Context, o locker.Options, call func(*locker.Locker, context.Context) error) error {
+	l, err := locker.New(o)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -21,12 +21,12 @@ import (
 func (j *fateJob) device() string { return fmt.Sprint("0:", 50+j.plan.dice/3%2) }
 
 // noteWrites tells the cluster where the job writes. A few jobs cannot find out their mount.
-func (h *fateHandle) noteWrites(ctx context.Context, l *client.Locker, kind fact.WritesKind) {
+func (h *fateHandle) noteWrites(ctx context.Context, l *locker.Locker, kind fact.WritesKind) {
 	j, writes := h.job, fact.Writes{Kind: kind, Path: fateFile}
 	if j.plan.dice%7 > 0 {
 		writes.Mounts = []fact.Mount{fact.NewMount(j.device(), "filer:/data")}
 	}
-	warning, text := client.WarningCaveat, fact.FilesText(writes)
+	warning, text := locker.WarningCaveat, fact.FilesText(writes)
 	switch kind {
 	case fact.WritesRisked:
 		text = explain.LateWrites(fateFile)
@@ -38,7 +38,7 @@ func (h *fateHandle) noteWrites(ctx context.Context, l *client.Locker, kind fact
 		if err == nil && writes.KeepLock() {
 			h.process.do(func() { j.work.writes.noted = true })
 		}
-		if !errors.Is(err, client.ErrNoServer) {
+		if !errors.Is(err, locker.ErrNoServer) {
 			return
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -136,7 +136,7 @@ func (b blow) restart(suspended schema.Fence, h *fateHost) {
 	b.locked(func() {
 		if h.node != nil {
 			n, j = h.node, b.newJob(b.job.holderKind, b.job.plan, h, nil)
-			j.moved, j.grant = true, client.Grant{Locks: []string{j.lock}, Slots: b.job.grant.Slots, Since: h.kernel.uptime()}
+			j.moved, j.grant = true, locker.Grant{Locks: []string{j.lock}, Slots: b.job.grant.Slots, Since: h.kernel.uptime()}
 		}
 	})
 	if j == nil {

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // nearAnswers are the nearCases of the excuses for the checks.
@@ -34,7 +34,7 @@ var nearAnswers = []nearCase{
 	near("A run has succeeded if it ends with status 0", "", all(signalled, ends(schema.CauseProcessGone, 5), func(s *scene) {
 		s.work.obeyed, s.work.allEnded = true, ago(20)
 	}), ends(schema.CauseFailover, 5), func(s *scene) { s.work.allEnded = ago(1) }, func(s *scene) { s.work.obeyed = false }),
-	near("If no server answers", "", all(neverBegan, vanished, refused(client.ErrTimeout), hindered(5, 0)), hindered(30, 29),
+	near("If no server answers", "", all(neverBegan, vanished, refused(locker.ErrTimeout), hindered(5, 0)), hindered(30, 29),
 		all(refused(nil), cutShort, func(s *scene) { s.leftQueue = ago(60) }), func(s *scene) { s.began = ago(60) }),
 	near("If no server answers", "", all(neverBegan, vanished, cutShort, hindered(61, 0), ends(schema.CauseUndelivered, 40), func(s *scene) {
 		s.granted, s.h.ended, s.task.unreachable = true, ago(40), during(61, 40)
@@ -56,7 +56,7 @@ var nearAnswers = []nearCase{
 	near("So does the spare's return", "job,standby", all(neverBegan, hasRival("job,standby"), rivalIsItsReturn),
 		func(s *scene) { s.began = ago(50) }, func(s *scene) { s.request.Standby = false }, func(s *scene) { s.rival.request.Standby = false },
 		func(s *scene) { s.rival.host = newSceneHost(s.host.fates, agentHost) }, func(s *scene) { s.vanished = ago(5) }),
-	near("A library reports no such error", "program", all(neverBegan, refused(client.ErrRefused)), refused(nil),
+	near("A library reports no such error", "program", all(neverBegan, refused(locker.ErrRefused)), refused(nil),
 		func(s *scene) { s.options = nil }),
 	near("a release without a status, or an exit", "program", all(ends(schema.CauseUnreserved, 5), releases), ends(schema.CauseBroken, 5), cutShort,
 		func(s *scene) { s.h.released = false }, func(s *scene) { s.options = []string{"exec"} }, func(s *scene) { s.plan.name = "nightly" }),

@@ -3,8 +3,8 @@ package simulation
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 func init() {
@@ -13,15 +13,15 @@ func init() {
 		near("such a waiter gets the job's", "checkpoint-every", rivalHolds("checkpoint-every", "a"),
 			func(s *scene) { s.rival.plan.dice++ }, func(s *scene) { s.options = append(s.options, "preemptible") }),
 		near("stops the grants of one name", "", lockIsPaused(9, 0), lockIsPaused(9, 1)),
-		near("has dropped the request", "", all(refused(client.ErrCancelled), dropped), refused(client.ErrRefused), func(s *scene) { clear(s.host.dropped) }),
+		near("has dropped the request", "", all(refused(locker.ErrCancelled), dropped), refused(locker.ErrRefused), func(s *scene) { clear(s.host.dropped) }),
 		near("A waiter of `--for` may queue again", "for", all(dropped, hindered(21, 19)), hindered(10, 0), func(s *scene) { s.options = nil }),
 		near("forget runs of `--once`", "once", all(rivalHolds("once", "a"), func(s *scene) { s.host.unscheduled = map[*fateJob]bool{s.rival: true} }),
 			rivalHolds("once", "a")),
-		near("A pool with `--max-hold` refuses", "hold", all(refused(client.ErrRefused), maxHold(10*time.Second, 70, 0)),
+		near("A pool with `--max-hold` refuses", "hold", all(refused(locker.ErrRefused), maxHold(10*time.Second, 70, 0)),
 			maxHold(20*time.Second, 70, 0), maxHold(10*time.Second, 90, 70), maxHold(10*time.Second, 30, 0), hasParent),
-		near("fail instead of waiting in a", "", all(refused(client.ErrDeadlock), waitsForOuterJob),
+		near("fail instead of waiting in a", "", all(refused(locker.ErrDeadlock), waitsForOuterJob),
 			func(s *scene) { s.outer.lock = "b" }, func(s *scene) { s.outer.hold().ended = ago(70) }, func(s *scene) { s.request.FailOnDeadlock = false }),
-		near("fail instead of waiting in a", "priority", all(refused(client.ErrDeadlock), overtakesInnerCall),
+		near("fail instead of waiting in a", "priority", all(refused(locker.ErrDeadlock), overtakesInnerCall),
 			func(s *scene) { s.request.Priority = 0 }, func(s *scene) { s.rival.began = ago(70) }, func(s *scene) { s.rival.outer.lock = "c" }),
 		near("The steps are cancelled", "", all(isStep, outerEnds(schema.CauseBroken)),
 			outerEnds(schema.CauseOwner), func(s *scene) { s.outer.hold().Locks = s.locks() }, func(s *scene) { s.outer = nil }),

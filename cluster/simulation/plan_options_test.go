@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/conflicts"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 )
@@ -38,7 +39,7 @@ const (
 type holderKind struct {
 	site    fateSettings
 	options []string
-	request client.Options
+	request locker.Options
 	terms   holder.Terms
 
 	failover, lease bool
@@ -161,7 +162,7 @@ func TestFatesKnowEachFlagOfLockersh(t *testing.T) {
 
 // newHolderKind fails if the options do not go together.
 func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
-	k := &holderKind{site: site, options: options, request: client.Options{Autounlock: true, HoldLimit: client.NoLimit}}
+	k := &holderKind{site: site, options: options, request: locker.Options{Autounlock: true, HoldLimit: locker.NoLimit}}
 	for _, name := range options {
 		i := slices.IndexFunc(fateOptions, func(o fateOption) bool { return o.name == name })
 		if i < 0 {

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // seedBubbles fixes the order of goroutines, or stops doing so after a 0. Only the overlay of scripts/repeatable sets it.
@@ -25,7 +25,7 @@ const mostMemory = 2 << 30
 
 // prepareProcess sets the runtime up for the runs of a test.
 func prepareProcess(t *testing.T) {
-	client.FQDN()                       // may ask a name server, which must not happen in virtual time
+	locker.FQDN()                       // may ask a name server, which must not happen in virtual time
 	processors := runtime.GOMAXPROCS(1) // the goroutines mostly wake each other
 	percent := 400
 	if seedBubbles != nil { // the collector would change the order of goroutines: see fates.collectGarbage

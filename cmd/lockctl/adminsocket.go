@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
@@ -96,7 +96,7 @@ func (p *program) mayHaveSocket(want api.Status) bool {
 // its cluster. It tries the path that this node reports, and then the default path.
 func (p *program) socketLike(ctx context.Context, want api.Status, in scope) (_ string, cause error) {
 	limit := statusTime
-	if want.Host != client.FQDN() {
+	if want.Host != locker.FQDN() {
 		limit = hungTime
 	}
 	cause = errors.New("--admin is empty")

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -93,7 +93,7 @@ func TestCommandGoesOnlyToAnAdminSocketOfItsCluster(t *testing.T) {
 					if r.Method != http.MethodGet {
 						changed.Store(true)
 					}
-					fmt.Fprintf(w, `{"id":%q,"cluster":%q,"host":%q}`, id, cluster, client.FQDN())
+					fmt.Fprintf(w, `{"id":%q,"cluster":%q,"host":%q}`, id, cluster, locker.FQDN())
 				}
 			}
 			go http.Serve(listenAsAgent(t), node("w1", c.local, &atSocket))

@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -21,8 +21,8 @@ const releaseTime = 10 * time.Second
 // heldLock is the lock of --lock, which stays held while a freeze lasts. Without --lock, the
 // *heldLock is nil. Its method fence then returns 0, and handOver and release do nothing.
 type heldLock struct {
-	locker  *client.Locker
-	options client.Options
+	locker  *locker.Locker
+	options locker.Options
 }
 
 // If no lock server answers, lockctl gives up soon, after connectTries tries. The pause
@@ -41,11 +41,11 @@ func (p *program) takeLock(ctx context.Context, name string, stop *interrupts) (
 	}
 	// Use a unique owner name. The cluster would treat two lockctls with the same name as one owner, and
 	// would report success to both.
-	o := client.Options{
-		Locks: []string{name}, User: fmt.Sprintf("order-%08x@%s", rand.Uint32(), client.FQDN()),
-		Autounlock: true, HoldLimit: client.NoLimit, NeedFence: true, KeepOnClose: true, KeyFile: p.keyFile,
+	o := locker.Options{
+		Locks: []string{name}, User: fmt.Sprintf("order-%08x@%s", rand.Uint32(), locker.FQDN()),
+		Autounlock: true, HoldLimit: locker.NoLimit, NeedFence: true, KeepOnClose: true, KeyFile: p.keyFile,
 		ConnectTries: connectTries, ConnectDelay: connectDelay,
-		Hooks: client.Hooks{Retry: func(delay time.Duration, err error) {
+		Hooks: locker.Hooks{Retry: func(delay time.Duration, err error) {
 			fmt.Fprintf(p.errs, "lockctl: --lock %s: no lock server has answered yet: %v; trying again in %v s\n", name, err, delay.Round(time.Millisecond).Seconds())
 		}},
 	}
@@ -55,9 +55,9 @@ func (p *program) takeLock(ctx context.Context, name string, stop *interrupts) (
 			return err
 		}
 		h.options = o
-		h.locker, err = client.Acquire(ctx, o)
+		h.locker, err = locker.Acquire(ctx, o)
 		switch {
-		case errors.Is(err, client.ErrNoServer):
+		case errors.Is(err, locker.ErrNoServer):
 			err = fmt.Errorf("%w: --lock %s: %w", errNoAnswer, name, err)
 		case err != nil && ctx.Err() == nil:
 			err = fmt.Errorf("%w: --lock %s: %w", errRefused, name, err)
@@ -123,7 +123,7 @@ func (h *heldLock) handOver(ctx context.Context) error {
 	o.Autounlock, o.Try, o.Request = false, true, h.locker.Grant().ID
 	ctx, cancel := context.WithTimeout(ctx, releaseTime)
 	defer cancel()
-	again, err := client.Acquire(ctx, o)
+	again, err := locker.Acquire(ctx, o)
 	if err != nil {
 		return fmt.Errorf("%w: hand the lock over to the order: %w", errNoAnswer, err)
 	}
@@ -165,7 +165,7 @@ func (h *heldLock) unlock(ctx context.Context) error {
 	var failed error
 	for {
 		err := h.locker.Unlock(ctx)
-		if err == nil || errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrUncertain) {
+		if err == nil || errors.Is(err, locker.ErrLost) || errors.Is(err, locker.ErrUncertain) {
 			return nil
 		}
 		if failed == nil || ctx.Err() == nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -80,11 +80,11 @@ func TestNewHoldOfALostLockIsReleased(t *testing.T) {
 					go s.serve(conn)
 				}
 			}()
-			o := client.Options{
+			o := locker.Options{
 				Hosts: []string{ln.Addr().String()}, Locks: []string{"backup"}, User: "order-1@h", Autounlock: true,
-				HoldLimit: client.NoLimit, NeedFence: true, KeepOnClose: true, ConnectTries: 1,
+				HoldLimit: locker.NoLimit, NeedFence: true, KeepOnClose: true, ConnectTries: 1,
 			}
-			l, err := client.Acquire(t.Context(), o)
+			l, err := locker.Acquire(t.Context(), o)
 			if err != nil {
 				t.Fatal(err)
 			}

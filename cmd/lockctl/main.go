@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/product"
@@ -109,9 +109,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return job.StartCode(start.error)
 	case errors.Is(err, errThawed):
 		return exitThawed
-	case errors.Is(err, client.ErrReplaced):
+	case errors.Is(err, locker.ErrReplaced):
 		return exitReplaced
-	case errors.Is(err, client.ErrCancelled):
+	case errors.Is(err, locker.ErrCancelled):
 		return exitCancelled
 	case errors.Is(err, errRefused), errors.Is(err, admin.ErrStillHeld):
 		return exitRefused

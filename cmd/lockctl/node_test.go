@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -52,7 +52,7 @@ func TestLockctlReadsARealNode(t *testing.T) {
 		}
 		t.Cleanup(func() { c.Close() })
 		c.SetDeadline(time.Now().Add(20 * time.Second))
-		io.WriteString(c, "user "+user+"\nlock a\nblock 1\ntimeout 0\nhostname "+client.FQDN()+"\nLOCK\n")
+		io.WriteString(c, "user "+user+"\nlock a\nblock 1\ntimeout 0\nhostname "+locker.FQDN()+"\nLOCK\n")
 		return bufio.NewReader(c)
 	}
 	// until reads answers up to the first line that contains the given text.

@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/columns"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -58,7 +58,7 @@ func (p *program) checkOwnServer(s api.Status) error {
 	own, _ := net.InterfaceAddrs() // without them, only the name can match
 	for _, v := range s.Servers {
 		host, _, _ := net.SplitHostPort(v.Addr)
-		here := host == client.FQDN() || slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), host+"/") })
+		here := host == locker.FQDN() || slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), host+"/") })
 		if here && !v.Reachable {
 			return fmt.Errorf("%w from this host's server %s: the status is that of %s", errNoAnswer, plain(v.Addr), plain(s.Name))
 		}

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cmd/lockctl/internal/shutdown"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -43,7 +43,7 @@ unit get SIGTERM, and SIGKILL after 90 s.`,
 // lockUsersHere lists the processes of this host whose end frees a lock or a place in a queue.
 func (p *program) lockUsersHere(ctx context.Context) (pids []int, err error) {
 	short, _ := os.Hostname()
-	full := client.FQDN()
+	full := locker.FQDN()
 	add := func(host string, pid int32) {
 		if pid > 0 && (host == full || host == short) {
 			pids = append(pids, int(pid))

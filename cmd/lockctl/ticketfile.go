@@ -11,15 +11,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // reserveInFile carries out reserve --ticket-file. It never overwrites a ticket that is still valid.
-func (p *program) reserveInFile(ctx context.Context, o client.Options, path string) error {
+func (p *program) reserveInFile(ctx context.Context, o locker.Options, path string) error {
 	r, err := p.reservationIn(ctx, o, path)
 	switch {
 	case err != nil:
@@ -33,7 +33,7 @@ func (p *program) reserveInFile(ctx context.Context, o client.Options, path stri
 	if err != nil {
 		return fmt.Errorf("--ticket-file: cannot write to the directory of %s: %w", path, err)
 	}
-	return p.reserve(ctx, o, func(r client.Reservation) error {
+	return p.reserve(ctx, o, func(r locker.Reservation) error {
 		err := atomicfile.Write(path, []byte(r.Ticket+"\n"), 0o600)
 		if err != nil {
 			return fmt.Errorf("%w: %w", getopt.ErrOutput, err)
@@ -44,7 +44,7 @@ func (p *program) reserveInFile(ctx context.Context, o client.Options, path stri
 
 // reservationIn returns the reservation of a file's ticket. That is nil if the file is missing or empty, or
 // if the ticket is stale.
-func (p *program) reservationIn(ctx context.Context, o client.Options, path string) (*client.Reservation, error) {
+func (p *program) reservationIn(ctx context.Context, o locker.Options, path string) (*locker.Reservation, error) {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -60,12 +60,12 @@ func (p *program) reservationIn(ctx context.Context, o client.Options, path stri
 	if err != nil {
 		return nil, fmt.Errorf("--ticket-file has no usable ticket, and stays as it is: %w", err)
 	}
-	l, err := p.locker(ctx, client.Options{Ticket: text, Try: o.Try, ConnectPatience: o.WaitLimit})
+	l, err := p.locker(ctx, locker.Options{Ticket: text, Try: o.Try, ConnectPatience: o.WaitLimit})
 	if err != nil {
 		return nil, err
 	}
 	r, err := l.Reservation(ctx)
-	if errors.Is(err, client.ErrStale) {
+	if errors.Is(err, locker.ErrStale) {
 		fmt.Fprintf(p.errs, "lockctl: %v; asking anew\n", err)
 		return nil, nil
 	}
@@ -73,7 +73,7 @@ func (p *program) reservationIn(ctx context.Context, o client.Options, path stri
 }
 
 // satisfies reports whether a reservation could be the answer to a request.
-func satisfies(r client.Reservation, o client.Options) bool {
+func satisfies(r locker.Reservation, o locker.Options) bool {
 	for _, name := range r.Locks {
 		held := uint32(len(r.SlotsOf(name)))
 		amount, named := o.Amounts[name]

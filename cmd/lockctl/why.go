@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/admin"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/account"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
@@ -48,7 +48,7 @@ func (p *program) whyCommand() *cobra.Command {
 		Args:  oneLock,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
-			user := "_" + account.Word()     // a default owner name ends like this: see client.DefaultUser
+			user := "_" + account.Word()     // a default owner name ends like this: see locker.DefaultUser
 			_, err := show(cmd, p, knownOr(noPrefix("why", args...), whyOf(args[0], user)), func(whole api.Why) {
 				p.printWhyWithParts(whole, p.whyOfParts(cmd.Context(), args[0], user), user)
 			})
@@ -106,7 +106,7 @@ func (p *program) printWhy(why api.Why, user string) {
 // isYours reports whether an owner is the caller, whose default names end with suffix. A person is the
 // same on all hosts, but each host has its own root.
 func isYours(owner, suffix string) bool {
-	return strings.HasSuffix(owner, suffix) && (suffix != "_root" || strings.HasPrefix(owner, client.FQDN()+"_"))
+	return strings.HasSuffix(owner, suffix) && (suffix != "_root" || strings.HasPrefix(owner, locker.FQDN()+"_"))
 }
 
 func (p *program) printQueue(why api.Why) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -78,7 +78,7 @@ func servePidstat(conn *net.UDPConn, log hclog.Logger) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s, err := pidprobe.NewServer(conn, pidprobe.ServerConfig{Name: client.FQDN(), Rate: pidstatRate, SourceRate: pidstatRate / 2})
+		s, err := pidprobe.NewServer(conn, pidprobe.ServerConfig{Name: locker.FQDN(), Rate: pidstatRate, SourceRate: pidstatRate / 2})
 		if err == nil {
 			err = s.Serve(ctx)
 		}

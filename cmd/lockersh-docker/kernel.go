@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -56,7 +56,7 @@ func (r *relay) enforce() time.Duration {
 	catches, err := sweep(due)
 	r.mu.Lock()
 
-	interval, hurried := lookInterval, max(hurriedInterval, client.Clock()-m.now) // a long sweep must not take a whole processor
+	interval, hurried := lookInterval, max(hurriedInterval, locker.Clock()-m.now) // a long sweep must not take a whole processor
 	for _, w := range targets {
 		c := catches[w.Container]
 		hasNewProcess := !slices.Equal(c.pids, w.caught.pids) // it may have forked before its signal

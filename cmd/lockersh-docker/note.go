@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
@@ -23,7 +23,7 @@ const (
 	maxNamed = 8
 )
 
-// note is what the hold says about the job's work: see client.NoteOutside.
+// note is what the hold says about the job's work: see locker.NoteOutside.
 type note struct {
 	text   string // the cluster's text, unless stale is set
 	stale  bool   // a note is under way, or has failed
@@ -87,15 +87,15 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 		}
 		err := r.ask(func(ctx context.Context) error { return hold.NoteOutside(ctx, text) })
 		n.text, n.stale, n.failed, last = text, err != nil, err != nil, time.Now()
-		n.over = errors.Is(err, client.ErrLost) || errors.Is(err, client.ErrUnsupported)
+		n.over = errors.Is(err, locker.ErrLost) || errors.Is(err, locker.ErrUnsupported)
 		r.announce()
 	}
 }
 
-func (r *relay) openTies(o client.Options) {
+func (r *relay) openTies(o locker.Options) {
 	var ties *tie.Keeper
 	_ = r.ask(func(ctx context.Context) error { // it cannot fail
-		ties = client.Deputize(ctx, o, r.setup.Ties)
+		ties = locker.Deputize(ctx, o, r.setup.Ties)
 		return nil
 	})
 	r.ties = ties

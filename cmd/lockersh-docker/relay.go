@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/internal/conn/tie"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
@@ -139,7 +139,7 @@ func (r *relay) sleep(wake <-chan struct{}, most time.Duration) {
 func (r *relay) late() bool { return r.moment().late }
 
 func (r *relay) moment() moment {
-	now := client.Clock()
+	now := locker.Clock()
 	late := r.Until != 0 && now >= r.Until
 	return moment{now: now, grace: r.setup.Grace, late: late, overdue: late && now >= r.Until+pauseLag, pause: r.setup.Pause}
 }
@@ -159,7 +159,7 @@ func (r *relay) admit(fresh *work) (*work, error) {
 	case w == nil:
 		w = fresh
 		if r.Ending {
-			w.KillAt = client.Clock() + r.setup.Grace
+			w.KillAt = locker.Clock() + r.setup.Grace
 		}
 		r.add(w)
 	}
@@ -249,7 +249,7 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 		case r.work[path] != w:
 			continue
 		case o.End != 0 && w.KillAt == 0:
-			w.Signal, w.KillAt = o.End, client.Clock()+r.setup.Grace
+			w.Signal, w.KillAt = o.End, locker.Clock()+r.setup.Grace
 			_ = r.saveWork(w)
 			w.nudge()
 		case r.Closed && w.Role == detached && w.course == course{}: // the job has ended by itself
@@ -285,7 +285,7 @@ func (r *relay) outliveOwners() {
 	r.mu.Lock() // for good: nothing may write to the directory any more
 	r.Closed = true
 	for _, w := range r.work {
-		w.KillAt = client.Clock()
+		w.KillAt = locker.Clock()
 		w.nudge()
 	}
 	r.announce()

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -172,7 +172,7 @@ func TestOnlyContainersThatTheJobStartsAndAttachesToAreEnded(t *testing.T) {
 	if got := <-b.signals + ", " + <-b.signals; got != "later QUIT, run SIGQUIT" {
 		t.Errorf("got the signals %s, want one for each container", got)
 	}
-	b.obey(docker.Order{Until: client.Clock()})
+	b.obey(docker.Order{Until: locker.Clock()})
 	b.await("[]", b.work)
 	b.await("[running running running 0]", func() any {
 		return []any{b.state("foreign"), b.state("detached"), b.state("redeployed"), len(b.signals)}
@@ -186,7 +186,7 @@ func TestANewRelayContinuesWhatAKilledOneHasPaused(t *testing.T) {
 	b.await("", func() any { return b.obey(docker.Order{Until: 1}).Unpaused })
 	b.kill()
 	b.relay, _ = newRelay(b.setup)
-	b.obey(docker.Order{Until: client.Clock() + time.Hour})
+	b.obey(docker.Order{Until: locker.Clock() + time.Hour})
 	b.await("[running paused]", func() any { return []any{b.state("a"), b.state("b")} })
 }
 
@@ -247,7 +247,7 @@ func TestTheRequestsToTheEngineGrowLinearly(t *testing.T) {
 	b, since := newBench(t), time.Now()
 	for i := range n {
 		b.job(fmt.Sprint("containers/c", i), "attach", "start")
-		b.obey(docker.Order{Until: client.Clock() + time.Hour})
+		b.obey(docker.Order{Until: locker.Clock() + time.Hour})
 	}
 	if got, most := b.requests.Load(), n*(10+int32(time.Since(since)/lookInterval)); got > most {
 		t.Errorf("%d containers have caused %d requests, want at most %d", n, got, most)

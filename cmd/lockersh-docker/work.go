@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 const (
@@ -95,7 +95,7 @@ func (r *relay) tend(w *work) {
 			interval = hurried
 		}
 		if r.Until != 0 && !wasLate {
-			interval = min(interval, r.Until-client.Clock())
+			interval = min(interval, r.Until-locker.Clock())
 		}
 		r.sleep(w.wake, interval)
 	}
@@ -159,7 +159,7 @@ func (r *relay) observe(w *work) (sight, error) {
 
 // look observes the work, and takes the step that is due.
 func (r *relay) look(w *work) error {
-	began := client.Clock()
+	began := locker.Clock()
 	s, err := r.observe(w)
 	if r.work[w.Path] != w {
 		return nil
@@ -201,7 +201,7 @@ func (r *relay) take(next step, w *work, s sight) (err error) {
 		err = post("/update", `{"RestartPolicy": {"Name": "no"}}`)
 		w.Disarmed = !errors.Is(err, errSilent)
 	case kill:
-		w.KillAt = cmp.Or(w.KillAt, client.Clock())
+		w.KillAt = cmp.Or(w.KillAt, locker.Clock())
 		err = post("/kill", "")
 	case stop:
 		err = post("/stop?t=0", "")

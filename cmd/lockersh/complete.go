@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/complete"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
@@ -100,8 +100,8 @@ func lockSources(fs *pflag.FlagSet, prefix string) []complete.Source {
 	}}
 }
 
-func heldLocks(ctx context.Context, o client.Options) (names []string) {
-	l, err := client.New(o)
+func heldLocks(ctx context.Context, o locker.Options) (names []string) {
+	l, err := locker.New(o)
 	if err != nil {
 		return nil
 	}

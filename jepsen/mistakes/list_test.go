@@ -99,17 +99,17 @@ var mistakes = []mistake{
 	},
 	{
 		"pin-waits", "a new pin waits for the next renewal",
-		"client/watch.go", "!h.pinned.Load() && h.l.opts.pin().Pinned", "false",
+		"internal/holding/locker/watch.go", "!h.pinned.Load() && h.l.opts.pin().Pinned", "false",
 		simulation("long-failover call-sudo", 1, "UNPROTECTED"),
 	},
 	{
 		"term-from-answer", "a waiter counts its first term from the answer, and not from a request",
-		"client/lock.go", "a.finish(ctx, c, r.Status, asked)", "a.finish(ctx, c, r.Status, max(asked, a.opts.now()))",
+		"internal/holding/locker/lock.go", "a.finish(ctx, c, r.Status, asked)", "a.finish(ctx, c, r.Status, max(asked, a.opts.now()))",
 		simulation("failover replace single stop-job starting entry", 5, "UNPROTECTED"),
 	},
 	{
 		"short-wait-from-grant", "after a short wait, a job counts its failover time from its grant",
-		"client/lock.go", "a.queued && times.Term() == 0", "a.queued",
+		"internal/holding/locker/lock.go", "a.queued && times.Term() == 0", "a.queued",
 		simulation("failover replace single stop-job starting entry", 30, "UNPROTECTED"),
 	},
 	{
@@ -303,7 +303,7 @@ var mistakes = []mistake{
 	},
 	{
 		"replaced-by-itself", "a job takes its own earlier request for a newer one",
-		"client/continue.go", "!own || ", "own || ",
+		"internal/holding/locker/continue.go", "!own || ", "own || ",
 		simulation("newest no-tasks starting", 4, "NOT RUN"),
 	},
 	{

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -90,7 +90,7 @@ func (o *option) checkRepetition(flag string) error {
 }
 
 // Apply puts the values into options that already have Locks and All.
-func (f *Flags) Apply(o *client.Options) error {
+func (f *Flags) Apply(o *locker.Options) error {
 	o.Take, o.Slots = f.take.last(), f.slots.last()
 	switch {
 	case len(f.take.bare) > 0 && o.Take == 0:
@@ -104,9 +104,9 @@ func (f *Flags) Apply(o *client.Options) error {
 	if len(o.Locks) > 1 && !o.All {
 		return errors.New("a request with NAME=N takes all its locks, not any one of them: if you want that, add --all")
 	}
-	o.Locks, o.All, o.Amounts = slices.Concat(f.pools, whole), true, make(map[string]client.Amount)
+	o.Locks, o.All, o.Amounts = slices.Concat(f.pools, whole), true, make(map[string]locker.Amount)
 	for _, name := range f.pools {
-		o.Amounts[name] = client.Amount{Take: f.take.named[name], Slots: f.slots.named[name]}
+		o.Amounts[name] = locker.Amount{Take: f.take.named[name], Slots: f.slots.named[name]}
 	}
 	return nil
 }

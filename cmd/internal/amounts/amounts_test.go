@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 func FuzzEveryAmountHasItsLock(f *testing.F) {
@@ -14,10 +14,10 @@ func FuzzEveryAmountHasItsLock(f *testing.F) {
 	f.Fuzz(func(t *testing.T, take, slots string) {
 		var flags Flags
 		_, _ = flags.Take().Set(take), flags.Slots().Set(slots) // a bad value must leave no trace
-		o := client.Options{Locks: []string{"dir"}}
+		o := locker.Options{Locks: []string{"dir"}}
 		_ = flags.Apply(&o)
 		for name, a := range o.Amounts {
-			if name == "" || a == (client.Amount{}) || !o.All || !slices.Contains(o.Locks, name) || !slices.Contains(o.Locks, "dir") {
+			if name == "" || a == (locker.Amount{}) || !o.All || !slices.Contains(o.Locks, name) || !slices.Contains(o.Locks, "dir") {
 				t.Errorf("got %v of %q", o.Amounts, o.Locks)
 			}
 		}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
@@ -91,6 +91,6 @@ func requestOf(action docker.Action, socket string, args []string, start uint64,
 		start = first.Start
 	}
 	_, rest := verbOf(args)
-	since := time.Now().Add(time.Duration(start)*procfs.Tick - client.Clock())
+	since := time.Now().Add(time.Duration(start)*procfs.Tick - locker.Clock())
 	return docker.Request{Action: action, Socket: socket, Names: docker.NamesIn(rest[1:]), Since: since.UnixMilli(), Tick: start}
 }

@@ -5,13 +5,13 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 func TestRelativePathsSurviveLeaveDirectory(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
-	r := Ref{Family: client.UNIX, Port: "sock", Keys: [4]string{"key", "", "", "/ca"}}
+	r := Ref{Family: locker.UNIX, Port: "sock", Keys: [4]string{"key", "", "", "/ca"}}
 	r.LeaveDirectory()
 	now, _ := os.Getwd()
 	if now != dir {

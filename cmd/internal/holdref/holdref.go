@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/internal/settings/local"
 	"github.com/lockerd/lockerd/transport"
@@ -20,7 +20,7 @@ type Ref struct {
 	User    string
 	Hosts   []string
 	Port    string
-	Family  client.Family
+	Family  locker.Family
 	Local   bool
 	Servers []string  // from the configuration, as lockersh has read it
 	Keys    [4]string // likewise: the fields of keys.Files
@@ -30,7 +30,7 @@ type Ref struct {
 }
 
 // Of describes the hold of l, which was made with the options o. isLocal stands for --local.
-func Of(l *client.Locker, o *client.Options, config clientconfig.Config, isLocal bool) Ref {
+func Of(l *locker.Locker, o *locker.Options, config clientconfig.Config, isLocal bool) Ref {
 	g, files := l.Grant(), config.Keys
 	return Ref{
 		User: transport.ToUTF8(l.User()), Hosts: transport.ListToUTF8(o.Hosts), Port: transport.ToUTF8(o.Port), Family: o.Family, Local: isLocal,
@@ -51,8 +51,8 @@ func (r *Ref) PinConfig() {
 // LeaveDirectory moves this process to the root directory, so that it keeps no file system busy. Call it before PinConfig.
 // The process stays if the way to the cluster needs its directory: the absolute path of a socket may be too long.
 func (r *Ref) LeaveDirectory() {
-	socket := cmp.Or(r.Port, os.Getenv("IPCLOCKER_PORT"), client.DefaultSocket)
-	if r.Family == client.UNIX && !filepath.IsAbs(socket) {
+	socket := cmp.Or(r.Port, os.Getenv("IPCLOCKER_PORT"), locker.DefaultSocket)
+	if r.Family == locker.UNIX && !filepath.IsAbs(socket) {
 		return
 	}
 	for i, name := range r.Keys {
@@ -69,8 +69,8 @@ func (r *Ref) LeaveDirectory() {
 }
 
 // Options returns the options that reach the hold's cluster as its owner.
-func (r *Ref) Options() client.Options {
-	o := client.Options{
+func (r *Ref) Options() locker.Options {
+	o := locker.Options{
 		User: transport.FromUTF8(r.User), Hosts: transport.ListFromUTF8(r.Hosts), Port: transport.FromUTF8(r.Port), Family: r.Family,
 		Locks: transport.ListFromUTF8(r.Locks), All: len(r.Locks) > 1,
 	}
@@ -80,9 +80,9 @@ func (r *Ref) Options() client.Options {
 	return o
 }
 
-// NoteOutside is [client.NoteOutside] for the hold.
+// NoteOutside is [locker.NoteOutside] for the hold.
 func (r *Ref) NoteOutside(ctx context.Context, text string) error {
 	o := r.Options()
 	o.Request = r.Request
-	return client.NoteOutside(ctx, o, r.Fence, text)
+	return locker.NoteOutside(ctx, o, r.Fence, text)
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/conn/keys"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/timespan"
 )
 
@@ -36,7 +36,7 @@ func FuzzSettingsAreValidForThePrograms(f *testing.F) {
 		names, _ := ParseExecutors([]string{text})
 		value, _ := ParseFailover(text)
 		d, _ := timespan.Parse(value)
-		_, err := client.New(client.Options{Hosts: []string{"localhost"}, User: "u", Failover: d})
+		_, err := locker.New(locker.Options{Hosts: []string{"localhost"}, User: "u", Failover: d})
 		if err != nil || strings.ContainsAny(fmt.Sprint(value, names), "\"\\\n") {
 			t.Errorf("accepted %q: %v", text, err)
 		}

@@ -5,8 +5,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // connectDelay is the pause between two tries of a shepherd or keeper to reach a server.
@@ -19,11 +19,11 @@ const StatusKilled = 128 + int(syscall.SIGKILL)
 // or the lockersh of a moved job.
 type Adoption struct {
 	Terms   holder.Terms
-	Options client.Options // the servers, the owner and its process, and the limits that Terms lack
-	Grant   client.Grant
+	Options locker.Options // the servers, the owner and its process, and the limits that Terms lack
+	Grant   locker.Grant
 }
 
-func (a Adoption) options() client.Options {
+func (a Adoption) options() locker.Options {
 	o := a.Options
 	o.Lease, o.Failover = a.Terms.Lease, a.Terms.Failover
 	o.Autounlock, o.KeepOnClose = true, true
@@ -31,7 +31,7 @@ func (a Adoption) options() client.Options {
 	return o
 }
 
-func (a Adoption) shepherdOptions(j Job) client.Options {
+func (a Adoption) shepherdOptions(j Job) locker.Options {
 	o := a.options()
 	if j.Processes != nil && a.Terms.ShepherdExtends() {
 		j.followRenewals(&o.Hooks)
@@ -40,25 +40,25 @@ func (a Adoption) shepherdOptions(j Job) client.Options {
 }
 
 // Adopt takes the hold over for a process that has no job below it.
-func (a Adoption) Adopt(ctx context.Context) (*client.Locker, error) {
+func (a Adoption) Adopt(ctx context.Context) (*locker.Locker, error) {
 	return a.adopt(ctx, a.options())
 }
 
-func (a Adoption) adopt(ctx context.Context, o client.Options) (*client.Locker, error) {
+func (a Adoption) adopt(ctx context.Context, o locker.Options) (*locker.Locker, error) {
 	if a.Grant.Fence != 0 {
-		return client.Adopt(o, a.Grant)
+		return locker.Adopt(o, a.Grant)
 	}
 	// A server of IPC::Locker knows a hold only by its owner, and grants it again.
 	ctx, cancel := context.WithTimeout(ctx, holder.ReleaseTime)
 	defer cancel()
 	o.Try = true
-	return client.Acquire(ctx, o)
+	return locker.Acquire(ctx, o)
 }
 
 // RunShepherd takes the job and its hold over after the end of lockersh, and keeps the hold to the end.
 // j.Processes is nil if the command was never started. The containers are told to end first, because no
 // server may be in reach. After an error, the hold is still tied to the shepherd.
-func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*client.Locker) Frontend) error {
+func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*locker.Locker) Frontend) error {
 	j.terms = newPresentTerms(a.Terms)
 	j.order(Order{End: syscall.SIGTERM, Ending: true})
 	l, err := a.adopt(ctx, a.shepherdOptions(j))
@@ -77,8 +77,8 @@ func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*client.
 // Deliver repeats the release of a job that has ended: see holder.Deliver. It does nothing that would keep the hold.
 func (a Adoption) Deliver(ctx context.Context, r holder.Release) error {
 	o := a.options()
-	o.Autounlock, o.Lease, o.Failover, o.Once, o.Notice, o.HoldLimit = false, 0, 0, 0, 0, client.NoLimit
-	l, err := client.Adopt(o, a.Grant)
+	o.Autounlock, o.Lease, o.Failover, o.Once, o.Notice, o.HoldLimit = false, 0, 0, 0, 0, locker.NoLimit
+	l, err := locker.Adopt(o, a.Grant)
 	if err != nil {
 		return err
 	}
@@ -97,19 +97,19 @@ func (a Adoption) StandIn(ctx context.Context, j Job) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go j.watchWritesAlone(ctx)
-	_ = client.StandIn(ctx, a.shepherdOptions(j), a.Grant)
+	_ = locker.StandIn(ctx, a.shepherdOptions(j), a.Grant)
 }
 
 // RunMoved takes over the hold of a job of lockctl restart, which runs already, and keeps it to the end.
 // The function bequeath gives the shepherd its will. After an error, the hold is unchanged.
-func (a Adoption) RunMoved(ctx context.Context, j Job, bequeath func(), frontend func(*client.Locker) Frontend) (holder.Exit, error) {
+func (a Adoption) RunMoved(ctx context.Context, j Job, bequeath func(), frontend func(*locker.Locker) Frontend) (holder.Exit, error) {
 	o := a.options()
 	j.terms = newPresentTerms(a.Terms)
 	// The hold is pinned until our first renewal. The answer to that may be lost, so the deadline comes first.
 	granted := j.followRenewals(&o.Hooks)
 	granted(a.Grant.Since)
 	bequeath()
-	l, err := client.Adopt(o, a.Grant)
+	l, err := locker.Adopt(o, a.Grant)
 	if err != nil {
 		return holder.Exit{}, err
 	}

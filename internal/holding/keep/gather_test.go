@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -61,10 +61,10 @@ func TestEndOfGatheringLeavesTheJobItsLock(t *testing.T) {
 	server := new(oldServer)
 	go server.serve(ln)
 
-	request := client.Options{Hosts: []string{ln.Addr().String()}, Locks: []string{"x"}, User: "job", PID: os.Getpid()}
+	request := locker.Options{Hosts: []string{ln.Addr().String()}, Locks: []string{"x"}, User: "job", PID: os.Getpid()}
 	call := Call{Sleep: func(time.Duration) *Failure { return nil }}
 	end, _ := call.gather(t.Context(), &request, time.Minute)
-	l, err := client.Acquire(t.Context(), request)
+	l, err := locker.Acquire(t.Context(), request)
 	if err != nil {
 		t.Fatal(err)
 	}

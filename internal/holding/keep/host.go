@@ -5,8 +5,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // Processes are the processes below a shepherd. The methods without a comment are those of job.Job.
@@ -61,7 +61,7 @@ type Order struct {
 // One goroutine at a time uses it.
 type Anchor interface {
 	// Take asks the node of this host for an anchor. On success, it closes the former one.
-	Take(ctx context.Context, l *client.Locker) error
+	Take(ctx context.Context, l *locker.Locker) error
 	// AwaitClose waits until the node has closed the anchor, or ctx has ended.
 	AwaitClose(ctx context.Context)
 	// Close accepts an anchor that was never taken.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
@@ -20,7 +20,7 @@ const otherRunPause = 200 * time.Millisecond
 // LastOtherRun tells a job with checkpoints, which holds the lock with l, when another job has last had that lock. No
 // other job has had it after the returned fence. owner is "" if the cluster only remembers nothing before that fence.
 // In an outage, it waits until the hold is lost or ctx ends.
-func LastOtherRun(ctx context.Context, l *client.Locker, lock string) (fence uint64, owner string, err error) {
+func LastOtherRun(ctx context.Context, l *locker.Locker, lock string) (fence uint64, owner string, err error) {
 	for {
 		asking, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
 		why, err := l.Why(asking, lock)
@@ -29,11 +29,11 @@ func LastOtherRun(ctx context.Context, l *client.Locker, lock string) (fence uin
 		isCurrent := slices.ContainsFunc(why.Holders, func(h api.Holder) bool { return h.Fence == l.Fence() })
 		switch {
 		case !l.Locked():
-			return 0, "", fmt.Errorf("%w before the work had begun", client.ErrLost)
+			return 0, "", fmt.Errorf("%w before the work had begun", locker.ErrLost)
 		case err == nil && isCurrent:
 			fence, owner = lastOtherRun(why.Runs, l.Fence())
 			return fence, owner, nil
-		case errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported):
+		case errors.Is(err, locker.ErrRefused), errors.Is(err, locker.ErrUnsupported):
 			return 0, "", fmt.Errorf("cannot ask whether another job has had the lock since the last checkpoint: %w", err)
 		}
 		err = ctxtime.Sleep(ctx, otherRunPause)

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // The client reports the loss in both cases. The keeper starts a courier only if it learns that the cluster has not answered.
@@ -19,12 +19,12 @@ func TestReleaseOfAnEndingHoldTellsAnOutage(t *testing.T) {
 		s := lockertest.Start(t)
 		dial := func(ctx context.Context) (net.Conn, error) {
 			c, err := s.Dial(ctx)
-			if errors.Is(err, client.ErrClosed) { // the client would not retry after this error
+			if errors.Is(err, locker.ErrClosed) { // the client would not retry after this error
 				return nil, syscall.ECONNREFUSED
 			}
 			return c, err
 		}
-		l, err := client.Acquire(t.Context(), client.Options{Locks: []string{"x"}, Dial: dial, HoldLimit: time.Millisecond, Notice: time.Hour})
+		l, err := locker.Acquire(t.Context(), locker.Options{Locks: []string{"x"}, Dial: dial, HoldLimit: time.Millisecond, Notice: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,8 +3,8 @@ package keep
 import (
 	"context"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // runJob keeps the hold of a job that runs below a shepherd, in lockersh or in that shepherd. The start
@@ -38,7 +38,7 @@ func runJob(ctx context.Context, start *holder.Holder, hold *Hold, j Job, front 
 }
 
 // RunKeeper keeps the hold of a command that has replaced lockersh: see holder.ForExec.
-func RunKeeper(ctx context.Context, terms holder.Terms, l *client.Locker, command Command, front Frontend) holder.Exit {
+func RunKeeper(ctx context.Context, terms holder.Terms, l *locker.Locker, command Command, front Frontend) holder.Exit {
 	over := command.Over
 	switch {
 	case terms.WaitAll:

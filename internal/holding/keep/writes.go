@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 )
 
@@ -17,7 +17,7 @@ import (
 const pinPause = 500 * time.Millisecond
 
 // IsWhole reports whether a hold excludes all other jobs from one of its locks.
-func IsWhole(o *client.Options, g client.Grant) bool {
+func IsWhole(o *locker.Options, g locker.Grant) bool {
 	takesSlots := func(name string) bool {
 		_, hasAmount := o.Amounts[name]
 		asksForSlots := hasAmount || o.Slots > 0
@@ -74,7 +74,7 @@ func (j Job) renewalTerms() holder.Terms {
 
 // awaitPin keeps a job from its first write until its lock can no longer fail over. In an outage, the job
 // waits as a paused one would.
-func (c *Call) awaitPin(ctx context.Context, l *client.Locker) *Failure {
+func (c *Call) awaitPin(ctx context.Context, l *locker.Locker) *Failure {
 	for {
 		asking, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
 		err := l.ConfirmPin(asking)
@@ -82,7 +82,7 @@ func (c *Call) awaitPin(ctx context.Context, l *client.Locker) *Failure {
 		switch {
 		case err == nil:
 			return nil
-		case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported), ctx.Err() != nil:
+		case errors.Is(err, locker.ErrLost), errors.Is(err, locker.ErrRefused), errors.Is(err, locker.ErrUnsupported), ctx.Err() != nil:
 			return &Failure{Status: holder.StatusLost, Err: fmt.Errorf("the command was not started, because its hold could not be pinned: %w", err)}
 		}
 		failure := c.Sleep(pinPause)

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -182,7 +182,7 @@ func (c *conn) askAnchor(ctx context.Context, q *transport.Request) (watchers []
 	if err := c.request(q); err != nil {
 		return nil, err
 	}
-	deadline := time.Now().Add(answerTime)
+	deadline := time.Now().Add(AnswerTime)
 	for {
 		r, err := c.next(ctx, deadline)
 		switch {

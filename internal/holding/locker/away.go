@@ -1,28 +1,20 @@
-package client
+package locker
 
 import (
 	"context"
 	"crypto/rand"
 
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/transport"
 )
 
-func init() {
-	lockers.NoteAway = func(ctx context.Context, locker any, reason string) {
-		l := locker.(*Locker)
-		l.withMutex(ctx, func() { l.noteAway(ctx, reason) })
-	}
-	lockers.RelinquishWith = func(ctx context.Context, locker any, status uint8) error {
-		return locker.(*Locker).relinquish(ctx, transport.Exit{Known: true, Status: status})
-	}
-	lockers.SetSecret = func(options any, secret [16]byte) { options.(*Options).secret = secret }
-	lockers.SetWithin = func(options any, fence uint64) { options.(*Options).within = fence }
-	lockers.ComeBack = func(ctx context.Context, locker any) {
-		l := locker.(*Locker)
-		l.withMutex(ctx, func() { l.comeBack(ctx) })
-	}
+// NoteAway lets the call count as a lost waiter. Use it before the call gives a grant back: the cluster
+// cannot see the death of a call that has no request.
+func (l *Locker) NoteAway(ctx context.Context, reason string) {
+	l.withMutex(ctx, func() { l.noteAway(ctx, reason) })
 }
+
+// ComeBack takes back NoteAway, and a [Failure] without a status. After the end of ctx, it goes on in the background.
+func (l *Locker) ComeBack(ctx context.Context) { l.withMutex(ctx, func() { l.comeBack(ctx) }) }
 
 // withMutex calls f, unless ctx ends first.
 func (l *Locker) withMutex(ctx context.Context, f func()) {
@@ -33,7 +25,7 @@ func (l *Locker) withMutex(ctx context.Context, f func()) {
 	}
 }
 
-// noteAway implements [lockers.NoteAway]. The note has a request id of its own, because the release of the
+// noteAway is NoteAway under the mutex. The note has a request id of its own, because the release of the
 // real request would take it back.
 func (l *Locker) noteAway(ctx context.Context, reason string) {
 	var id [16]byte
@@ -55,7 +47,7 @@ func (l *Locker) noteAway(ctx context.Context, reason string) {
 	}
 }
 
-// comeBack implements [lockers.ComeBack].
+// comeBack is ComeBack under the mutex.
 func (l *Locker) comeBack(ctx context.Context) {
 	for _, id := range l.away {
 		q := l.newRequest(transport.VerbUnlock)

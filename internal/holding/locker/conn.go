@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"cmp"
@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// answerTime is how long a server may take to answer a request that does not have to wait
+	// AnswerTime is how long a server may take to answer a request that does not have to wait
 	// for another client. After that, the client asks another server.
-	answerTime = 10 * time.Second
+	AnswerTime = 10 * time.Second
 	// writeTime is how long the kernel may take to accept a request.
 	writeTime = 5 * time.Second
 )
@@ -63,7 +63,7 @@ func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 }
 
 func newConn(nc net.Conn, at endpoint) *conn {
-	c := &conn{nc: nc, at: at, replies: make(chan transport.Reply), alarm: newAlarm(answerTime)}
+	c := &conn{nc: nc, at: at, replies: make(chan transport.Reply), alarm: newAlarm(AnswerTime)}
 	go c.read()
 	return c
 }
@@ -303,7 +303,7 @@ func (c *conn) askVersion(ctx context.Context, withFeatures bool) (features stri
 		return "", err
 	}
 	c.overdue.expect(c.at.Patience())
-	deadline := time.Now().Add(answerTime)
+	deadline := time.Now().Add(AnswerTime)
 	for {
 		r, err := c.next(ctx, deadline)
 		switch {
@@ -323,7 +323,7 @@ func (c *conn) askVersion(ctx context.Context, withFeatures bool) (features stri
 // status waits for the status block that answers the last request. It passes all other replies
 // to onOther, unless onOther is nil.
 func (c *conn) status(ctx context.Context, onOther func(transport.Reply)) (transport.Status, error) {
-	deadline := time.Now().Add(answerTime)
+	deadline := time.Now().Add(AnswerTime)
 	for {
 		r, err := c.next(ctx, deadline)
 		switch {

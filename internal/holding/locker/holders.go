@@ -1,32 +1,12 @@
-package client
+package locker
 
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/lockerd/lockerd/transport"
 )
-
-// Holders returns the holds of a lock, the oldest first, without taking it. The list is empty if the
-// lock is free. Of a hold's locks, it names only this one.
-//
-// The answer is linearizable: it was true at some moment during the call. A listed holder may have died or be
-// cut off, because a hold lasts until the cluster knows its end. Like a request with [Try], Holders waits
-// only 5 s for a server.
-func (c *Client) Holders(ctx context.Context, name string) ([]HoldInfo, error) {
-	o, err := c.terms(name, []Option{Try()})
-	if err != nil {
-		return nil, err
-	}
-	if !c.admit() {
-		return nil, ErrClosed
-	}
-	defer c.active.done()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(c.open, func() { cancel(ErrClosed) })()
-	return c.base.sibling(o).Holders(ctx)
-}
 
 // Holders returns the holds of Options.Locks, with one entry for each hold and lock. An entry has the mode and
 // the slots of that lock alone. Unlike [Locker.Table], the cost does not grow with the other locks of the cluster.
@@ -75,4 +55,19 @@ func (l *Locker) askHolders(ctx context.Context, c *conn, lock string) ([]HoldIn
 		holds[i] = HoldInfo(h.Hold)
 	}
 	return holds, nil
+}
+
+// ModeOf returns the mode in which a hold has a lock, or "".
+func (l *Locker) ModeOf(ctx context.Context, fence uint64, name string) (string, error) {
+	why, err := l.Why(ctx, name)
+	for _, h := range why.Holders {
+		if h.Fence != fence {
+			continue
+		}
+		if i := slices.Index(h.Locks, why.Lock); i >= 0 && i < len(h.Modes) {
+			return h.Modes[i], nil
+		}
+		return h.Mode, nil
+	}
+	return "", err
 }

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -45,7 +45,7 @@ func (h *home) checkIsDue(away bool) (due bool) {
 func (l *Locker) isAway(at endpoint) bool { return l.home.name != "" && at.Name != l.home.name }
 
 // seekHome reports whether the client should leave a server for its home. Now and then it starts a
-// check, which ends within answerTime, and puts a working home first in the list again.
+// check, which ends within AnswerTime, and puts a working home first in the list again.
 func (l *Locker) seekHome(at endpoint) (leave bool) {
 	if !l.isAway(at) {
 		return false
@@ -59,7 +59,7 @@ func (l *Locker) seekHome(at endpoint) (leave bool) {
 }
 
 func (l *Locker) checkHome() {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+	ctx, cancel := context.WithTimeout(context.Background(), AnswerTime)
 	defer cancel()
 	at := endpoint{Name: l.home.name}
 	err := l.readAt(ctx, at)

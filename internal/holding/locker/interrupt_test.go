@@ -1,4 +1,4 @@
-package client_test
+package locker_test
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 var (
@@ -98,7 +98,7 @@ func interruptOnce(t *testing.T, s *lockertest.Server, seed uint64) {
 	w := &tripwire{server: s}
 	defer w.open.Range(func(c, _ any) bool { _ = c.(net.Conn).Close(); return true })
 	w.steps.Store(1 + r.Int64N(12))
-	o := []client.Options{{}, {Lease: time.Hour}, {Shared: true}, {Once: time.Hour}, {Probe: true}}[r.IntN(5)]
+	o := []locker.Options{{}, {Lease: time.Hour}, {Shared: true}, {Once: time.Hour}, {Probe: true}}[r.IntN(5)]
 	o.Dial, o.Locks = w.dial, []string{name}
 
 	free := func() {}
@@ -115,7 +115,7 @@ func interruptOnce(t *testing.T, s *lockertest.Server, seed uint64) {
 	case 1:
 		o.Hooks.Obtained = func() { panic(os.ErrInvalid) }
 	}
-	l, err := client.New(o)
+	l, err := locker.New(o)
 	wantError(t, name, err, nil)
 	var tripped sync.Once
 	w.trip = func() {

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -45,36 +45,13 @@ type Job struct {
 	FormerCommand string
 }
 
-// JobName names the work of [Do], in one line of at most 1024 bytes. A later success of the same user and name under
-// the lock closes a failure, on any host. With [Once], [Newest] or [Replace], the default is the name of the lock.
-//
-// It also names a hold of [Client.Lock], which reports no status. The job's check then fails after each such hold,
-// until a success or a dismissal. So use [Do] for a job that you monitor.
-func JobName(name string) Option {
-	return Option{func(o *Options) error {
-		o.Job.Name = name
-		if name == "" {
-			return errBlankJob
-		}
-		return nil
-	}}
-}
-
-// Standby marks the replica of a service that waits to take over. The health checks do not warn of its long wait while
-// a holder with the same [JobName] is known to be well. It changes neither the queue nor the longest wait.
-func Standby() Option {
-	return Option{func(o *Options) error {
-		o.Standby = true
-		return nil
-	}}
-}
-
-var errBlankJob = errors.New("the name of the job is empty; is a variable not set?")
+// ErrBlankJob is the error for a job name that has only blanks.
+var ErrBlankJob = errors.New("the name of the job is empty; is a variable not set?")
 
 func (j *Job) check() error {
 	switch name := strings.TrimSpace(j.Name); {
 	case name == "" && j.Name != "":
-		return errBlankJob
+		return ErrBlankJob
 	case len(name) > transport.MaxName:
 		return fmt.Errorf("the name of the job has %d bytes, and at most %d are allowed", len(name), transport.MaxName)
 	case strings.ContainsFunc(name, unicode.IsControl):

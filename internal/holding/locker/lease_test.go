@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"errors"
@@ -70,31 +70,6 @@ func TestAdoptRenewsAnOldLease(t *testing.T) {
 			t.Errorf("got the loss %v, want none", <-l.Lost())
 		}
 		_ = l.Close()
-	}
-}
-
-// The release frees the lock, so it must wait for the user's word that the work has stopped.
-func TestNamedHoldReportsItsLapsedLeaseAtTheUsersUnlock(t *testing.T) {
-	t.Parallel()
-	f := newFake(t, 2, nil)
-	f.setIntercept(func(q transport.Request, _ io.Writer) bool { return q.Verb == transport.VerbRenew })
-	c, err := NewClient(Config{Hosts: []string{f.addr()}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	h, err := c.Lock(t.Context(), "x", JobName("export"), Lease(2*time.Second))
-	if err != nil {
-		t.Fatal(err)
-	}
-	<-h.over
-	if early := f.requests(transport.VerbUnlock); len(early) != 0 {
-		t.Fatalf("the loss has sent %+v, although the work may go on", early)
-	}
-	_ = h.Unlock()
-	testwait.Until(t, "the release", func() bool { return len(f.requests(transport.VerbUnlock)) > 0 })
-	if got := f.requests(transport.VerbUnlock)[0].Exit; got != (transport.Exit{Known: true, Status: statusLost}) {
-		t.Errorf("the release has %+v, want the status of a lost lock", got)
 	}
 }
 

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -15,6 +15,12 @@ const limitLag = 500 * time.Millisecond
 // guests has the Lockers of this process that hold a lock for a Client under a ticket. The value is true
 // if the program itself has ended the reservation. It then wants to finish its work, and is not told to stop.
 var guests sync.Map
+
+// BeginGuest lets the hold go on if this process itself ends the reservation of its ticket. Call EndGuest after the release.
+func (l *Locker) BeginGuest() { guests.Store(l, false) }
+
+// EndGuest takes back BeginGuest.
+func (l *Locker) EndGuest() { guests.Delete(l) }
 
 func spareGuests(ticket transport.Ticket) {
 	for l := range guests.Range {
@@ -106,7 +112,7 @@ func (h *hold) awaitConfirmation(ctx context.Context) {
 
 // releaseEnding releases an ending hold. It reports a failure only for a hold that outlasts its notice.
 func (h *hold) releaseEnding(ctx context.Context) error {
-	patience := answerTime
+	patience := AnswerTime
 	if deadline, given := ctx.Deadline(); given && h.outlastsNotice() {
 		patience = time.Until(deadline)
 	}
@@ -163,9 +169,9 @@ func (h *hold) owesReport() bool {
 // isAdopted reports whether another Locker has asked for the hold.
 func (h *hold) isAdopted() bool { return h.ID != h.l.lastID }
 
-// reportLapse releases the hold of Locker.lapsed as a failure. It may free the lock, so only the user's own
+// ReportLapse releases the hold of Locker.lapsed as a failure. It may free the lock, so only the user's own
 // release may call it: the work has stopped only then.
-func (l *Locker) reportLapse(ctx context.Context) {
+func (l *Locker) ReportLapse(ctx context.Context) {
 	h := l.lapsed.Swap(nil)
 	if h == nil {
 		return
@@ -174,7 +180,7 @@ func (l *Locker) reportLapse(ctx context.Context) {
 	h.releaseLater()
 	ctx, cancel := context.WithTimeout(ctx, reportTime)
 	defer cancel()
-	_ = l.unsettled.wait(ctx) // the release goes on in the background
+	_ = l.unsettled.Wait(ctx) // the release goes on in the background
 }
 
 // outlastsNotice reports whether the next holder may wait for the release of this ending hold after its notice.

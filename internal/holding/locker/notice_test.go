@@ -1,4 +1,4 @@
-package client_test
+package locker_test
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -18,9 +19,9 @@ func TestNextHolderWaitsForAProgramThatWasTold(t *testing.T) {
 	t.Parallel()
 	s := lockertest.Start(t)
 	c := s.Client()
-	parent, err := client.Acquire(t.Context(), client.Options{Locks: []string{"guest"}, Dial: s.Dial, Guests: true, Notice: time.Minute})
+	parent, err := locker.Acquire(t.Context(), locker.Options{Locks: []string{"guest"}, Dial: s.Dial, Guests: true, Notice: time.Minute})
 	wantError(t, "Acquire", err, nil)
-	breaker, err := client.New(client.Options{Locks: []string{"broken"}, Dial: s.Dial})
+	breaker, err := locker.New(locker.Options{Locks: []string{"broken"}, Dial: s.Dial})
 	wantError(t, "New", err, nil)
 	for name, k := range map[string]struct {
 		option client.Option
@@ -39,7 +40,7 @@ func TestNextHolderWaitsForAProgramThatWasTold(t *testing.T) {
 			wantError(t, name+": during the notice", c.Do(wait, name, nothing), context.DeadlineExceeded)
 			return nil
 		}, k.option)
-		wantError(t, name+": Do", err, client.ErrLost)
+		wantError(t, name+": Do", err, locker.ErrLost)
 		wantError(t, name+": the event", <-done, nil)
 		wantError(t, name+": after the release", c.Do(t.Context(), name, nothing), nil)
 	}
@@ -54,29 +55,29 @@ func TestProgramThatWorksOnLosesTheLockAfterItsNotice(t *testing.T) {
 		wait, cancel := context.WithTimeout(t.Context(), 10*time.Second) // half of the default notice
 		wantError(t, "the next holder", c.Do(wait, "x", nothing), nil)
 		cancel()
-		wantError(t, "Unlock", h.Unlock(), client.ErrLost)
+		wantError(t, "Unlock", h.Unlock(), locker.ErrLost)
 	}
 }
 
 // No notice ends an awaited hold, so its program must learn that it still has to release it.
 func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {
 	t.Parallel()
-	for _, o := range []client.Options{{Replace: true, Awaited: true}, {Replace: true}, {PreemptAfter: time.Millisecond}, {Replace: true, Failover: time.Hour}} {
+	for _, o := range []locker.Options{{Replace: true, Awaited: true}, {Replace: true}, {PreemptAfter: time.Millisecond}, {Replace: true, Failover: time.Hour}} {
 		s := lockertest.Start(t)
 		awaited := o.Awaited || o.PreemptAfter > 0 || o.Failover > 0
 		o.Locks, o.User, o.Dial, o.Notice = []string{"x"}, "old", s.Dial, time.Minute
-		old, err := client.Acquire(t.Context(), o)
+		old, err := locker.Acquire(t.Context(), o)
 		wantError(t, "Acquire", err, nil)
 		waiting, giveUp := context.WithCancel(t.Context())
 		go func() { <-old.Lost(); giveUp() }()
 		o.User, o.Priority = "new", 1
-		_, err = client.Acquire(waiting, o)
+		_, err = locker.Acquire(waiting, o)
 		wantError(t, "the newer request", err, context.Canceled)
 		wantError(t, "Close", s.Close(), nil)
 		brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		err = old.Unlock(brief)
 		cancel()
-		if err == nil || errors.Is(err, client.ErrLost) == awaited {
+		if err == nil || errors.Is(err, locker.ErrLost) == awaited {
 			t.Errorf("awaited: %v; Unlock returned %v", awaited, err)
 		}
 	}
@@ -87,24 +88,24 @@ func TestFailedReleaseOfAnAdoptedHoldIsReported(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"guest", "awaited"} {
 		s := lockertest.Start(t)
-		plain := client.Options{Locks: []string{"x"}, User: "old", Dial: s.Dial, Notice: time.Minute}
+		plain := locker.Options{Locks: []string{"x"}, User: "old", Dial: s.Dial, Notice: time.Minute}
 		o := plain
 		var end func(context.Context)
 		if kind == "guest" {
-			parent, err := client.Acquire(t.Context(), client.Options{Locks: o.Locks, Dial: s.Dial, Guests: true, Notice: time.Minute})
+			parent, err := locker.Acquire(t.Context(), locker.Options{Locks: o.Locks, Dial: s.Dial, Guests: true, Notice: time.Minute})
 			wantError(t, "the parent", err, nil)
 			o.Ticket, end = parent.Ticket(), func(ctx context.Context) { _ = parent.Unlock(ctx) }
 		} else {
 			o.Replace, o.Awaited = true, true
 			newer := o
-			newer.User, end = "new", func(ctx context.Context) { _, _ = client.Acquire(ctx, newer) }
+			newer.User, end = "new", func(ctx context.Context) { _, _ = locker.Acquire(ctx, newer) }
 		}
 		o.KeepOnClose = true
-		first, err := client.Acquire(t.Context(), o)
+		first, err := locker.Acquire(t.Context(), o)
 		wantError(t, kind+": Acquire", err, nil)
 		grant := first.Grant()
 		wantError(t, kind+": Close", first.Close(), nil)
-		heir, err := client.Adopt(plain, grant)
+		heir, err := locker.Adopt(plain, grant)
 		wantError(t, kind+": Adopt", err, nil)
 		waiting, giveUp := context.WithCancel(t.Context())
 		go func() { <-heir.Lost(); giveUp() }()
@@ -114,7 +115,7 @@ func TestFailedReleaseOfAnAdoptedHoldIsReported(t *testing.T) {
 		brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		err = heir.Unlock(brief)
 		cancel()
-		if err == nil || errors.Is(err, client.ErrLost) {
+		if err == nil || errors.Is(err, locker.ErrLost) {
 			t.Errorf("%s: Unlock returned %v, although the hold still keeps the lock", kind, err)
 		}
 	}
@@ -125,16 +126,16 @@ func TestOnlySucceedCountsAfterANotice(t *testing.T) {
 	t.Parallel()
 	for _, isDone := range []bool{false, true} {
 		s := lockertest.Start(t)
-		o := client.Options{Locks: []string{"x"}, Dial: s.Dial, Once: time.Hour, Retry: true, Notice: time.Minute, HoldLimit: time.Millisecond}
-		first, err := client.Acquire(t.Context(), o)
+		o := locker.Options{Locks: []string{"x"}, Dial: s.Dial, Once: time.Hour, Retry: true, Notice: time.Minute, HoldLimit: time.Millisecond}
+		first, err := locker.Acquire(t.Context(), o)
 		wantError(t, "Acquire", err, nil)
 		<-first.Lost()
 		report, want := first.Finish, error(nil)
 		if isDone {
-			report, want = first.Succeed, client.ErrSkipped
+			report, want = first.Succeed, locker.ErrSkipped
 		}
-		wantError(t, "the release", report(t.Context(), 0), client.ErrLost)
-		second, err := client.Acquire(t.Context(), o)
+		wantError(t, "the release", report(t.Context(), 0), locker.ErrLost)
+		second, err := locker.Acquire(t.Context(), o)
 		wantError(t, "the next run", err, want)
 		if err == nil {
 			_ = second.Close()
@@ -145,13 +146,13 @@ func TestOnlySucceedCountsAfterANotice(t *testing.T) {
 func TestFailedReleaseOfAPinnedPartIsReported(t *testing.T) {
 	t.Parallel()
 	s := lockertest.Start(t)
-	o := client.Options{Locks: []string{"x"}, User: "outer", Dial: s.Dial, Slots: 2, Take: 2, Notice: time.Minute}
-	outer, err := client.Acquire(t.Context(), o)
+	o := locker.Options{Locks: []string{"x"}, User: "outer", Dial: s.Dial, Slots: 2, Take: 2, Notice: time.Minute}
+	outer, err := locker.Acquire(t.Context(), o)
 	wantError(t, "the outer request", err, nil)
 	o.User, o.Take, o.Failover = "inner", 1, time.Minute
 	o.Divide, o.Inside = outer.Fence(), []transport.Outer{{Fence: outer.Fence(), ID: outer.Grant().ID}}
 	o.Hooks.Pinned = func() bool { return true }
-	inner, err := client.Acquire(t.Context(), o)
+	inner, err := locker.Acquire(t.Context(), o)
 	wantError(t, "the inner request", err, nil)
 	wantError(t, "ConfirmPin", inner.ConfirmPin(t.Context()), nil)
 	wantError(t, "the outer release", outer.Unlock(t.Context()), nil)
@@ -160,7 +161,7 @@ func TestFailedReleaseOfAPinnedPartIsReported(t *testing.T) {
 	brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	err = inner.Unlock(brief)
-	if err == nil || errors.Is(err, client.ErrLost) {
+	if err == nil || errors.Is(err, locker.ErrLost) {
 		t.Errorf("Unlock returned %v, although the part still keeps the slots", err)
 	}
 }
@@ -170,8 +171,8 @@ func TestGuestReportsItsFailureAfterANotice(t *testing.T) {
 	t.Parallel()
 	s := lockertest.Start(t)
 	for _, kind := range []string{"ticket", "part"} {
-		o := client.Options{Locks: []string{kind}, User: "outer", Dial: s.Dial, Slots: 2, Take: 2, Notice: time.Minute, Guests: kind == "ticket"}
-		outer, err := client.Acquire(t.Context(), o)
+		o := locker.Options{Locks: []string{kind}, User: "outer", Dial: s.Dial, Slots: 2, Take: 2, Notice: time.Minute, Guests: kind == "ticket"}
+		outer, err := locker.Acquire(t.Context(), o)
 		wantError(t, "the outer request", err, nil)
 		o.User, o.Take, o.Guests, o.Job.Name = "inner", 1, false, "export"
 		o.Failover, o.Hooks.Pinned = time.Minute, func() bool { return true } // a part without a pin gets no notice
@@ -185,12 +186,12 @@ func TestGuestReportsItsFailureAfterANotice(t *testing.T) {
 			c, err := s.Dial(ctx)
 			return spyConn{c, "exit 3\n", &reported}, err
 		}
-		inner, err := client.Acquire(t.Context(), o)
+		inner, err := locker.Acquire(t.Context(), o)
 		wantError(t, "the inner request", err, nil)
 		wantError(t, "ConfirmPin", inner.ConfirmPin(t.Context()), nil)
 		wantError(t, "the outer release", outer.Unlock(t.Context()), nil)
 		<-inner.Lost()
-		wantError(t, "Finish", inner.Finish(t.Context(), 3), client.ErrLost)
+		wantError(t, "Finish", inner.Finish(t.Context(), 3), locker.ErrLost)
 		if !reported.Load() {
 			t.Errorf("%s: the release had no exit status", kind)
 		}

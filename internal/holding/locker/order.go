@@ -1,20 +1,14 @@
-package client
+package locker
 
 import (
 	"context"
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/conn/lineup"
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // This file lets a call of Lock wait for the earlier calls of its line: see package lineup.
-
-func init() {
-	lockers.SetPlace = func(options any, place *lineup.Call) { options.(*Options).place = place }
-}
 
 // way is equal for requests that a node passes on in their order. It paces returning waiters apart from all others.
 type way struct {
@@ -24,10 +18,10 @@ type way struct {
 
 // awaitOrder returns when the request may go to the server of c.
 func (a *attempt) awaitOrder(ctx context.Context, c *conn) (transport.Order, error) {
-	if a.opts.place == nil {
+	if a.opts.Place == nil {
 		return transport.Order{}, nil
 	}
-	return a.opts.place.Await(ctx, way{c.at, a.retries.hadOutage()}, func() (obeys bool, err error) {
+	return a.opts.Place.Await(ctx, way{c.at, a.retries.hadOutage()}, func() (obeys bool, err error) {
 		if c.features == "" {
 			_, err = c.askVersion(ctx, true)
 		}

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -135,14 +135,14 @@ type checkKey struct {
 // share them.
 var checks sync.Map
 
-// check returns a check of a server, which ends within answerTime. For patience, see seek.Race.
+// check returns a check of a server, which ends within AnswerTime. For patience, see seek.Race.
 func (l *Locker) check(at endpoint, patience time.Duration) *check {
 	key, k := checkKey{l.cluster(), at, patience}, &check{done: make(chan struct{}), best: at, began: time.Now()}
 	if shared, ok := checks.LoadOrStore(key, k); ok {
 		return shared.(*check)
 	}
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+		ctx, cancel := context.WithTimeout(context.Background(), AnswerTime)
 		defer cancel()
 		race := seek.Race[struct{}]{
 			List: seek.NewList(l.servers.Names()), First: at, Patience: patience, Discard: func(struct{}) {},

@@ -1,4 +1,4 @@
-package client
+package locker
 
 // This file changes a reservation of the caller's own user without its ticket.
 
@@ -13,7 +13,7 @@ import (
 // refused unless the node can prove the caller's user, and that user has exactly one such reservation.
 func (l *Locker) ExtendOwn(ctx context.Context, limit time.Duration) error {
 	if limit <= 0 {
-		return positive("ExtendOwn", limit)
+		return CheckPositive("ExtendOwn", limit)
 	}
 	o := l.opts
 	o.HoldLimit = limit

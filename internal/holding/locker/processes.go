@@ -1,11 +1,10 @@
-package client
+package locker
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -59,47 +58,33 @@ type noNodeError string
 func (e noNodeError) Error() string { return string(e) }
 func (noNodeError) Unwrap() error   { return ErrNoNode }
 
-// containedError is the doubt of a node that runs in a container, and finds no such process there.
-type containedError string
+// ContainedError is the doubt of a node that runs in a container, and finds no such process there.
+type ContainedError string
 
-func (e containedError) Error() string { return string(e) }
+func (e ContainedError) Error() string { return string(e) }
 
 // doubtOf returns the reason why the node of a host cannot answer.
 func doubtOf(state transport.ProcessState, reason string) error {
 	if state == transport.ProcessContained {
-		return containedError(transport.Printable(reason))
+		return ContainedError(transport.Printable(reason))
 	}
 	return errors.New(transport.Printable(reason))
 }
 
-// Processes asks the nodes of their hosts whether some processes are alive. It tries each server once.
-// If that fails, or ctx ends, it returns the answers so far with the error. To wait, use a [Barrier].
-func (c *Client) Processes(ctx context.Context, list ...Process) (map[Process]ProcessStatus, error) {
-	answers := make(map[Process]ProcessStatus, len(list))
-	for part := range slices.Chunk(list, transport.MaxWatches) {
-		w := newProcessWatch(part, func(p Process, s ProcessStatus) { answers[p] = s })
-		w.once = true
-		err := w.try(ctx, c.base)
-		if err != nil {
-			return answers, err
-		}
-	}
-	return answers, nil
-}
-
-// processWatch follows processes through the cluster, over one connection after another.
-type processWatch struct {
+// ProcessWatch follows processes through the cluster, over one connection after another.
+type ProcessWatch struct {
 	births map[Process]string // the processes that are left
 	tell   func(Process, ProcessStatus)
-	once   bool // the first answer for each process is enough
-	began  time.Time
+	Once   bool // the first answer for each process is enough
+	Began  time.Time
 
-	// onlyOutside has the processes that count as ended if the cluster finds them in our own pid namespace.
-	onlyOutside map[Process]bool
+	// OnlyOutside has the processes that count as ended if the cluster finds them in our own pid namespace.
+	OnlyOutside map[Process]bool
 }
 
-func newProcessWatch(list []Process, tell func(Process, ProcessStatus)) *processWatch {
-	w := &processWatch{births: make(map[Process]string, len(list)), tell: tell, began: time.Now()}
+// NewProcessWatch contacts no server. The function tell gets each report.
+func NewProcessWatch(list []Process, tell func(Process, ProcessStatus)) *ProcessWatch {
+	w := &ProcessWatch{births: make(map[Process]string, len(list)), tell: tell, Began: time.Now()}
 	for _, p := range list {
 		if (transport.Watched{Host: p.Host, PID: p.PID}).Validate() != nil {
 			tell(p, ProcessStatus{Doubt: noNodeError(fmt.Sprintf("no node can have the process %.300q", p))})
@@ -110,8 +95,16 @@ func newProcessWatch(list []Process, tell func(Process, ProcessStatus)) *process
 	return w
 }
 
-// try watches at each server in turn. It returns nil when no process is left.
-func (w *processWatch) try(ctx context.Context, l *Locker) error {
+// Doubt tells the same reason about all processes that are left.
+func (w *ProcessWatch) Doubt(reason error) {
+	for p := range w.births {
+		w.tell(p, ProcessStatus{Doubt: reason})
+	}
+}
+
+// Try watches at each server of the group in turn. It returns nil when no process is left.
+func (w *ProcessWatch) Try(ctx context.Context, g *Group) error {
+	l := g.first
 	if len(w.births) == 0 {
 		return nil
 	}
@@ -126,7 +119,7 @@ func (w *processWatch) try(ctx context.Context, l *Locker) error {
 			return &againError{err} // another server may be a node
 		}
 		births := maps.Clone(w.births)
-		writer.Go(func() { sendWatches(ctx, c, births, time.Since(w.began)) })
+		writer.Go(func() { sendWatches(ctx, c, births, time.Since(w.Began)) })
 		return w.read(ctx, l, c)
 	})
 }
@@ -148,9 +141,9 @@ func sendWatches(ctx context.Context, c *conn, births map[Process]string, age ti
 	}
 }
 
-func (w *processWatch) read(ctx context.Context, l *Locker, c *conn) error {
+func (w *ProcessWatch) read(ctx context.Context, l *Locker, c *conn) error {
 	for len(w.births) > 0 {
-		r, err := c.next(ctx, time.Now().Add(answerTime))
+		r, err := c.next(ctx, time.Now().Add(AnswerTime))
 		switch {
 		case err != nil:
 			return err
@@ -171,17 +164,17 @@ func (w *processWatch) read(ctx context.Context, l *Locker, c *conn) error {
 	return nil
 }
 
-func (w *processWatch) note(r *transport.ProcessReport) {
+func (w *ProcessWatch) note(r *transport.ProcessReport) {
 	p := Process{r.Host, r.PID}
 	known, ok := w.births[p]
 	if !ok {
 		return
 	}
-	if w.onlyOutside[p] && birth.Parse(r.Birth).In(pidprobe.Here()) {
+	if w.OnlyOutside[p] && birth.Parse(r.Birth).In(pidprobe.Here()) {
 		r.State = transport.ProcessEnded
 	}
 	w.births[p] = r.Birth
-	if w.once || r.State == transport.ProcessEnded {
+	if w.Once || r.State == transport.ProcessEnded {
 		delete(w.births, p)
 	}
 	switch r.State {

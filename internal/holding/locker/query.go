@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -88,7 +88,7 @@ func (l *Locker) PingStatus(ctx context.Context) Health {
 		if err := c.send([]byte("proto 2\nPING\n\nEOF\n\n")); err != nil {
 			return err
 		}
-		deadline := time.Now().Add(answerTime)
+		deadline := time.Now().Add(AnswerTime)
 		for {
 			r, err := c.next(ctx, deadline)
 			switch {
@@ -142,7 +142,7 @@ func (l *Locker) HeldFences(ctx context.Context) ([]uint64, error) {
 // Why describes the holders, the queue and the last runs of a lock. It may be called while Lock
 // waits. In the result, names that are not UTF-8 are encoded by [transport.ToUTF8].
 func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) {
-	if err := checkWord("lock name", lock); err != nil {
+	if err := CheckWord("lock name", lock); err != nil {
 		return why, err
 	}
 	q := l.newRequest(transport.VerbWhy)
@@ -165,7 +165,7 @@ func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) 
 func (c *conn) readWhy(ctx context.Context) (why api.Why, err error) {
 	var holders []api.Holder
 	for range maxEntries {
-		r, err := c.next(ctx, time.Now().Add(answerTime))
+		r, err := c.next(ctx, time.Now().Add(AnswerTime))
 		switch {
 		case err != nil:
 			return why, err
@@ -327,7 +327,7 @@ func (c *conn) askLines(ctx context.Context, q *transport.Request, blanks int, d
 	if err := c.request(q); err != nil {
 		return err
 	}
-	deadline := time.Now().Add(answerTime)
+	deadline := time.Now().Add(AnswerTime)
 	for n, left := 0, blanks; left > 0; n++ {
 		r, err := c.next(ctx, deadline)
 		switch {
@@ -336,7 +336,7 @@ func (c *conn) askLines(ctx context.Context, q *transport.Request, blanks int, d
 		case n == maxEntries:
 			return fmt.Errorf("lock server %v: %w: more than %d lines", c.at, transport.ErrReply, maxEntries)
 		}
-		deadline = time.Now().Add(answerTime)
+		deadline = time.Now().Add(AnswerTime)
 		switch r.Kind {
 		case transport.ReplyBlank:
 			left--

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"testing"
@@ -14,8 +14,8 @@ func TestHolderRestsOnlyAsLongAsItsServerAndItsTermsAllow(t *testing.T) {
 		o            Options
 		allows, want time.Duration
 	}{
-		{"a server that allows no rest", Options{Notice: defaultNotice}, 0, usual},
-		{"the default notice", Options{Notice: defaultNotice}, 10 * s, 10 * s},
+		{"a server that allows no rest", Options{Notice: DefaultNotice}, 0, usual},
+		{"the default notice", Options{Notice: DefaultNotice}, 10 * s, 10 * s},
 		{"a strict server", Options{}, 6 * s, 6 * s},
 		{"a wrong answer", Options{Notice: time.Hour}, time.Hour, holdtime.MaxRest},
 		{"a shorter notice", Options{Notice: 10 * s}, 10 * s, 5 * s},

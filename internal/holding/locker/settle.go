@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -11,12 +11,12 @@ import (
 )
 
 // allUnsettled counts the releases of this process that go on in the background.
-var allUnsettled tasks
+var allUnsettled Tasks
 
 // Settle waits until the cluster has confirmed all withdrawals and releases that this process
 // continues in the background. A program should call it before it exits after a failed Lock or
 // Unlock. It returns at once if there are none, and returns the cause of ctx if ctx ends first.
-func Settle(ctx context.Context) error { return allUnsettled.wait(ctx) }
+func Settle(ctx context.Context) error { return allUnsettled.Wait(ctx) }
 
 // settleCrowd is how many unsettled releases retry at full speed. If a long outage leaves more of
 // them, their pauses grow, up to about a minute.
@@ -25,11 +25,11 @@ const settleCrowd = 64
 // settle repeats an UNLOCK, and any FAIL before it, in the background until the cluster has confirmed or refused it.
 // Its request id must be a random one. The UNLOCK then cannot end a later hold, however late it is.
 func (l *Locker) settle(requests ...transport.Request) {
-	allUnsettled.add()
-	l.unsettled.add()
+	allUnsettled.Add()
+	l.unsettled.Add()
 	go func() {
-		defer allUnsettled.done()
-		defer l.unsettled.done()
+		defer allUnsettled.Done()
+		defer l.unsettled.Done()
 		ctx := context.Background()
 		send := func(c *conn) error { return c.confirmByID(ctx, requests...) }
 		var backoff seek.Backoff
@@ -77,14 +77,15 @@ func (c *conn) confirm(ctx context.Context, q *transport.Request) error {
 	return err
 }
 
-// tasks counts unfinished work. Unlike with a sync.WaitGroup, a context can end the wait.
-type tasks struct {
+// Tasks counts unfinished work. Unlike with a sync.WaitGroup, a context can end the wait.
+type Tasks struct {
 	mu   sync.Mutex
 	n    int
 	none chan struct{} // closed when n returns to 0
 }
 
-func (t *tasks) add() {
+// Add counts a new task.
+func (t *Tasks) Add() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.n++; t.n == 1 {
@@ -92,7 +93,8 @@ func (t *tasks) add() {
 	}
 }
 
-func (t *tasks) done() {
+// Done counts the end of a task.
+func (t *Tasks) Done() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.n--; t.n == 0 {
@@ -100,13 +102,14 @@ func (t *tasks) done() {
 	}
 }
 
-func (t *tasks) count() int {
+func (t *Tasks) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.n
 }
 
-func (t *tasks) wait(ctx context.Context) error {
+// Wait returns nil when no task is left, or the cause of ctx.
+func (t *Tasks) Wait(ctx context.Context) error {
 	t.mu.Lock()
 	n, none := t.n, t.none
 	t.mu.Unlock()

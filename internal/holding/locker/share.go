@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -148,7 +148,7 @@ func (s *sharing) open() *streams.Stream {
 
 // dial opens the shared connection, and serves it until it ends.
 func (s *sharing) dial(t target, o Options, d *sharedDial) {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+	ctx, cancel := context.WithTimeout(context.Background(), AnswerTime)
 	defer cancel()
 	nc, err := dialNet(ctx, t.at, &o)
 	if err == nil {
@@ -187,7 +187,7 @@ func (s *sharing) dial(t target, o Options, d *sharedDial) {
 
 // askStreams asks a server to multiplex streams over nc. If it cannot, the error is errNoStreams.
 func askStreams(nc net.Conn) error {
-	if err := nc.SetDeadline(time.Now().Add(answerTime)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(AnswerTime)); err != nil {
 		return err
 	}
 	if _, err := nc.Write([]byte("proto 2\nstreams\nVERSION\n\n")); err != nil {

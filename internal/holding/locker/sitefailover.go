@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 )
 
@@ -81,12 +80,12 @@ func (o *Options) beginPrelude(ctx context.Context, l *Locker) (_ context.Contex
 	}
 }
 
-func init() {
-	lockers.BeginTry = func(ctx context.Context, options, locker any) (_ context.Context, deadline time.Time, end func()) {
-		ctx, retries, end := options.(*Options).beginPrelude(ctx, locker.(*Locker))
-		if retries.deadline != nil {
-			deadline = time.Now().Add(retries.tryTime())
-		}
-		return ctx, deadline, end
+// BeginTry makes the questions of l a part of a try. They use the returned context, and the next Lock with
+// these options has only the time that is left at the call of end. The deadline is zero if the try has none.
+func (o *Options) BeginTry(ctx context.Context, l *Locker) (_ context.Context, deadline time.Time, end func()) {
+	ctx, retries, end := o.beginPrelude(ctx, l)
+	if retries.deadline != nil {
+		deadline = time.Now().Add(retries.tryTime())
 	}
+	return ctx, deadline, end
 }

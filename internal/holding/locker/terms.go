@@ -1,8 +1,9 @@
-package client
+package locker
 
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -17,18 +18,6 @@ type Amount struct {
 	Slots uint32 // the count of the pool, as in Options.Slots; may be 0 with a stored count
 }
 
-// TakeFrom takes an amount of a pool, in one step with the lock of the call and with other such pools.
-// The pool may be that lock. See [Hold.SlotsOf].
-func TakeFrom(pool string, amount Amount) Option {
-	return Option{func(o *Options) error {
-		if o.Amounts == nil {
-			o.Amounts = make(map[string]Amount)
-		}
-		o.Amounts[pool] = amount
-		return nil
-	}}
-}
-
 // SlotsOf returns the numbers of the grant's slots in one of its locks.
 func (g Grant) SlotsOf(lock string) []uint32 {
 	return slices.Clone(request.NumbersOf(g.Slots, g.Takes, g.Locks, lock))
@@ -39,8 +28,8 @@ func (r Reservation) SlotsOf(lock string) []uint32 {
 	return Grant{Locks: r.Locks, Slots: r.Slots, Takes: r.Takes}.SlotsOf(lock)
 }
 
-// addPools makes the pools of Amounts part of Locks.
-func (o *Options) addPools() {
+// AddPools makes the pools of Amounts part of Locks.
+func (o *Options) AddPools() {
 	o.Amounts = maps.Clone(o.Amounts)
 	for _, name := range slices.Sorted(maps.Keys(o.Amounts)) {
 		o.All = true
@@ -67,7 +56,7 @@ func (o Options) CheckTerms() error {
 	if o.Guests && o.Divide != 0 {
 		return errors.New("the options Guests and Divide exclude each other: use the Ticket of the outer hold")
 	}
-	o.addPools()
+	o.AddPools()
 	names := slices.Compact(slices.Sorted(slices.Values(o.Locks)))
 	t := request.Terms{
 		Locks: max(1, len(names)), All: o.All, Shared: o.Shared, Try: o.Try, Slots: o.Slots, Take: o.Take,
@@ -89,3 +78,17 @@ func (o Options) CheckTerms() error {
 func millis(d time.Duration) uint64 {
 	return (uint64(max(d, 0)) + uint64(time.Millisecond) - 1) / uint64(time.Millisecond)
 }
+
+// CheckPositive returns an error that names the option if v is not above 0.
+func CheckPositive[T uint32 | time.Duration](option string, v T) error {
+	if v <= 0 {
+		return fmt.Errorf("%s(%v): the value must be above 0", option, v)
+	}
+	return nil
+}
+
+// DefaultNotice is as long as a command of lockersh has to end.
+const DefaultNotice = 20 * time.Second
+
+// TryPatience lets a request with Try outlast the restart of a server.
+const TryPatience = 5 * time.Second

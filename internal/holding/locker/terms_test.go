@@ -1,4 +1,4 @@
-package client_test
+package locker_test
 
 import (
 	"encoding/json"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // slotNumber is a number, or one for each pool.
@@ -28,7 +29,7 @@ func (n *slotNumber) UnmarshalJSON(b []byte) error {
 }
 
 func TestRequestsGetTheSameAnswersAsInPython(t *testing.T) {
-	f, err := os.Open("../internal/rules/request/testdata/cases.json")
+	f, err := os.Open("../../rules/request/testdata/cases.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,20 +49,20 @@ func TestRequestsGetTheSameAnswersAsInPython(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range cases {
-		o := client.Options{
+		o := locker.Options{
 			All: c.Every, Shared: c.Shared, Newest: c.Newest, Take: c.Take.bare, Slots: c.Slots.bare, Priority: c.Priority, Try: c.Timeout != nil,
 			Lease: time.Duration(c.Lease * 1e9), Replace: c.Replace > 0, Notice: time.Duration(c.Replace * 1e9), Ticket: c.Ticket,
-			Amounts: map[string]client.Amount{},
+			Amounts: map[string]locker.Amount{},
 		}
 		for i := range max(1, c.Locks) {
 			o.Locks = append(o.Locks, fmt.Sprint(i))
 		}
 		for _, pools := range []map[string]uint32{c.Take.named, c.Slots.named} {
 			for name := range pools {
-				o.Amounts[name] = client.Amount{Take: c.Take.named[name], Slots: c.Slots.named[name]}
+				o.Amounts[name] = locker.Amount{Take: c.Take.named[name], Slots: c.Slots.named[name]}
 			}
 		}
-		_, err := client.New(o)
+		_, err := locker.New(o)
 		if (err == nil) != (c.Error == "") || !strings.Contains(fmt.Sprint(err), c.Error) {
 			t.Errorf("%+v: got %v", c, err)
 		}
@@ -70,9 +71,9 @@ func TestRequestsGetTheSameAnswersAsInPython(t *testing.T) {
 
 func TestReservationOfAmountsGetsANewEnd(t *testing.T) {
 	c, ctx := lockertest.Start(t).Client(), t.Context()
-	gpus, licence := client.TakeFrom("gpu", client.Amount{Take: 2, Slots: 4}), client.TakeFrom("licence", client.Amount{Slots: 2})
-	var r client.Reservation
-	err := c.Reserve(ctx, "dir", 0, func(got client.Reservation) error { r = got; return nil }, gpus, licence)
+	gpus, licence := client.TakeFrom("gpu", locker.Amount{Take: 2, Slots: 4}), client.TakeFrom("licence", locker.Amount{Slots: 2})
+	var r locker.Reservation
+	err := c.Reserve(ctx, "dir", 0, func(got locker.Reservation) error { r = got; return nil }, gpus, licence)
 	if err != nil || !slices.Equal(r.SlotsOf("licence"), []uint32{0}) {
 		t.Fatalf("got %+v, %v", r, err)
 	}
@@ -88,7 +89,7 @@ func TestReservationOfAmountsGetsANewEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = c.Extend(ctx, r.Ticket, time.Hour)
-	if !errors.Is(err, client.ErrStale) {
+	if !errors.Is(err, locker.ErrStale) {
 		t.Errorf("got %v after the end", err)
 	}
 }

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"cmp"
@@ -17,7 +17,7 @@ import (
 func (c *commons) newTies(o *Options) *tie.Keeper {
 	declared := tie.IsSole() || o.Simulated != nil && o.Simulated.Sole != nil
 	sole := declared && o.Autounlock
-	if o.Dial != nil || !o.tied && !sole {
+	if o.Dial != nil || !o.Tied && !sole {
 		return nil
 	}
 	k := &tie.Keeper{Config: c.tieConfig(o)}
@@ -117,7 +117,7 @@ func (o *Options) untiedWarning() func(cause string) {
 	switch endsByItself := o.times().Term() > 0 || o.HoldLimit > 0; {
 	case endsByItself:
 		return nil
-	case !o.tied:
+	case !o.Tied:
 		return o.Hooks.Untied
 	}
 	return func(cause string) {

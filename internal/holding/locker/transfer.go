@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -64,6 +64,11 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 //
 // A node that cannot prove the caller's user releases the hold of a proven user only if Options.Request is its id.
 func (l *Locker) Relinquish(ctx context.Context) error { return l.relinquish(ctx, transport.Exit{}) }
+
+// RelinquishWith is Relinquish that also reports the exit status of the work.
+func (l *Locker) RelinquishWith(ctx context.Context, status uint8) error {
+	return l.relinquish(ctx, transport.Exit{Known: true, Status: status})
+}
 
 func (l *Locker) relinquish(ctx context.Context, exit transport.Exit) error {
 	holds, err := l.Holders(ctx)

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"bufio"
@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -35,7 +34,7 @@ func scriptedServer(answer func(io.Writer)) (net.Conn, error) {
 }
 
 func TestTryHasOneDeadline(t *testing.T) {
-	const deadline = tryPatience + electionTime
+	const deadline = TryPatience + electionTime
 	noLeader := func(w io.Writer) { _, _ = io.WriteString(w, "owner \nlocked 0\nerror no_leader 1 of 3 servers\n\n\n") }
 	for name, c := range map[string]struct {
 		dial func(ctx context.Context, age time.Duration) (net.Conn, error)
@@ -54,13 +53,13 @@ func TestTryHasOneDeadline(t *testing.T) {
 			return scriptedServer(func(io.Writer) {})
 		}, "no answer in time"},
 		"the servers return late, without a leader": {func(_ context.Context, age time.Duration) (net.Conn, error) {
-			if age < tryPatience-time.Second {
+			if age < TryPatience-time.Second {
 				return nil, io.EOF
 			}
 			return scriptedServer(noLeader)
 		}, "1 of 3 servers"},
 		"the servers return late, and give no answer": {func(_ context.Context, age time.Duration) (net.Conn, error) {
-			if age < tryPatience-time.Second {
+			if age < TryPatience-time.Second {
 				return nil, io.EOF
 			}
 			return scriptedServer(func(io.Writer) {})
@@ -70,7 +69,7 @@ func TestTryHasOneDeadline(t *testing.T) {
 			for _, asksFirst := range []bool{false, true} {
 				synctest.Test(t, func(t *testing.T) {
 					began, downs := time.Now(), 0
-					o := Options{Hosts: hosts, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: tryPatience}
+					o := Options{Hosts: hosts, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: TryPatience}
 					o.Hooks.Down = func(error) { downs++ }
 					o.Simulated = &clienthost.Process{
 						Host: "here", PID: 1000, Clock: func() time.Duration { return time.Hour + time.Since(began) },
@@ -89,7 +88,7 @@ func TestTryHasOneDeadline(t *testing.T) {
 						_, err = Acquire(t.Context(), o)
 					}
 					took := time.Since(began)
-					inTime := tryPatience <= took && took <= deadline+cancelAnswer+cancelTime
+					inTime := TryPatience <= took && took <= deadline+cancelAnswer+cancelTime
 					if !errors.Is(err, ErrNoServer) || !strings.Contains(err.Error(), c.want) || !inTime || downs != 1 {
 						t.Errorf("%s, %d servers, first question %v: got %v after %v, and %d calls of Down", name, len(hosts), asksFirst, err, took, downs)
 					}
@@ -113,7 +112,7 @@ func TestTryGetsPastAHungNodeOfItsHost(t *testing.T) {
 		for _, asksFirst := range []bool{false, true} {
 			inBubble(t, func(t *testing.T) {
 				server := newVirtualFake(t, "server", nil)
-				o := Options{Hosts: []string{"/home", "192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: tryPatience}
+				o := Options{Hosts: []string{"/home", "192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: TryPatience}
 				o.Simulated = virtualHost()
 				o.Simulated.Dial = func(_ context.Context, at string) (net.Conn, error) {
 					if at == "/home" {
@@ -143,7 +142,7 @@ func TestTryGetsPastAHungNodeOfItsHost(t *testing.T) {
 
 func TestQuestionsOfATryUseUpItsTime(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		o := Options{Hosts: []string{"192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: tryPatience}
+		o := Options{Hosts: []string{"192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: TryPatience}
 		o.Simulated = virtualHost()
 		o.Simulated.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
 			<-ctx.Done()
@@ -153,9 +152,9 @@ func TestQuestionsOfATryUseUpItsTime(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := time.Now().Add(tryPatience + electionTime)
-		_, deadline, end := lockers.BeginTry(t.Context(), &o, asker)
-		time.Sleep(tryPatience)
+		want := time.Now().Add(TryPatience + electionTime)
+		_, deadline, end := o.BeginTry(t.Context(), asker)
+		time.Sleep(TryPatience)
 		end()
 		_, err = Acquire(t.Context(), o)
 		if !errors.Is(err, ErrNoServer) || !deadline.Equal(want) || !time.Now().Equal(want) {

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 )
 
 // This file lets a burst of calls reach the cluster as fast as the cluster answers. If all calls asked at once, the
-// last answers would be later than answerTime. Those calls would ask again, and releases would wait behind them.
+// last answers would be later than AnswerTime. Those calls would ask again, and releases would wait behind them.
 
 const (
 	// windowSize is how many calls may await their first answer. That is enough for 25,000 calls a second with a
@@ -15,7 +15,7 @@ const (
 	windowSize = 1024
 	// windowPatience is how long a call waits for room while no call gets an answer. Then it looks for a server
 	// itself. In an outage, the calls would otherwise use up their patience one after another.
-	windowPatience = answerTime / 2
+	windowPatience = AnswerTime / 2
 )
 
 // window has the calls that await their first answer. The Lockers of a Client or group share one.
@@ -63,7 +63,7 @@ func (w *window) watch(ctx context.Context, stalled func()) {
 // enterWindow leaves half of a wait limit for the request, so that it still gets a free lock. A call in a line needs
 // no room: its line has a window, and later calls must not keep it out while they wait for it.
 func (a *attempt) enterWindow(ctx context.Context) {
-	if a.opts.place == nil {
+	if a.opts.Place == nil {
 		a.inWindow = a.window.enter(ctx, a.opts.WaitLimit/2)
 	}
 }

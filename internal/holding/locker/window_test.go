@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -42,7 +42,7 @@ func TestBurstAsksSlowServerOnceForEachCall(t *testing.T) {
 		answer := func(w io.Writer) {
 			requests.Add(1)
 			working <- struct{}{}
-			time.Sleep(answerTime / 50)
+			time.Sleep(AnswerTime / 50)
 			<-working
 			_, _ = w.Write(transport.Status{Owner: "bob"}.Append(nil, 2))
 		}

@@ -1,4 +1,4 @@
-package client
+package locker
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/conn/lockers"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -89,11 +88,11 @@ func (a *attempt) hasTimedOut() bool {
 }
 
 // failure returns what the withdrawal must carry, or nil if the call has not failed.
-func (a *attempt) failure() *lockers.Failure {
+func (a *attempt) failure() *Failure {
 	if a.hasTimedOut() {
-		return &lockers.Failure{Err: ErrTimeout, Status: timeoutStatus, Reason: "its time limit has ended the wait"}
+		return &Failure{Err: ErrTimeout, Status: timeoutStatus, Reason: "its time limit has ended the wait"}
 	}
-	f, _ := errors.AsType[*lockers.Failure](a.cause())
+	f, _ := errors.AsType[*Failure](a.cause())
 	return f
 }
 

@@ -106,7 +106,7 @@ func TestCausesOfALossAreDocumented(t *testing.T) {
 	table, _, _ = strings.Cut(table, "\n\n")
 	all, cause := packages(t), regexp.MustCompile(`\bCause\w+ += "([\w-]+)"`)
 	var causes [][]string
-	for _, file := range all.code(t, all.matching("./client ./client/internal/...")...) {
+	for _, file := range all.code(t, all.matching("./internal/holding/locker")...) {
 		causes = append(causes, cause.FindAllStringSubmatch(readText(t, file), -1)...)
 	}
 	if len(causes) < 10 {

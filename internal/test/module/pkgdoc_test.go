@@ -13,7 +13,7 @@ import (
 
 // documented lists the packages in which every exported name must have a comment, beside those of the lock table.
 var documented = []string{
-	"transport", "internal/test/pipenet", "cluster", "client", "freezer", "freezer/checkpoint", "internal/settings/getopt", "internal/job", "pidprobe",
+	"transport", "internal/test/pipenet", "cluster", "client", "internal/holding/locker", "freezer", "freezer/checkpoint", "internal/settings/getopt", "internal/job", "pidprobe",
 	"cluster/internal/life", "cluster/internal/propose", "cluster/internal/uplink", "cluster/internal/peers", "cluster/internal/diskwatch", "cluster/internal/reads",
 }
 

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -23,7 +23,7 @@ type Call struct {
 	Opt options.Options // never changes
 
 	// A ticket, an outer hold and the servers' failover time change these copies.
-	Request client.Options
+	Request locker.Options
 	Command job.Options
 
 	Outcome   *Outcome
@@ -71,7 +71,7 @@ type Mode struct {
 	// Hold waits for the lock, and uses it. For a part of an outer hold, it gets a copy of the call.
 	Hold func(*Call) (code int, err error)
 	// Borrow uses a share of an outer hold. It is nil if the mode refuses --reentrant.
-	Borrow func(*Call, client.Grant) (code int, err error)
+	Borrow func(*Call, locker.Grant) (code int, err error)
 }
 
 // Run prepares the request and the files, and passes the call to its mode.

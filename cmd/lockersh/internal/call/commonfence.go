@@ -7,14 +7,14 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // joinGuest sets CommonFence if the cluster has granted l as a part of an outer guest's locks.
 // After an error, the step must not run: its own fence would make a store reject the other guests.
-func (s *Call) joinGuest(l *client.Locker) error {
+func (s *Call) joinGuest(l *locker.Locker) error {
 	isGuest := func(h nested.Hold) bool { return h.Common != h.Fence }
 	if s.CommonFence != 0 || !slices.ContainsFunc(s.Outer, isGuest) {
 		return nil
@@ -25,7 +25,7 @@ func (s *Call) joinGuest(l *client.Locker) error {
 	if err != nil {
 		return fmt.Errorf("cannot learn whether this step needs the fence of its ticket, so it has not started: %w", err)
 	}
-	own := slices.IndexFunc(holds, func(h client.HoldInfo) bool { return h.Fence == l.Fence() })
+	own := slices.IndexFunc(holds, func(h locker.HoldInfo) bool { return h.Fence == l.Fence() })
 	for _, outer := range s.Outer {
 		if own >= 0 && holds[own].Under == outer.Fence {
 			s.CommonFence = outer.Common

@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/freezer/checkpoint/fencefile"
 	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -32,7 +32,7 @@ func poolVariable(lock string) string {
 
 // slotVariables returns the changes to the environment for the slots of a grant. If two pools would have
 // the same variable, it is unset: the numbers of one must not pass for those of the other.
-func slotVariables(g client.Grant) (changes []string) {
+func slotVariables(g locker.Grant) (changes []string) {
 	var parts []string
 	index := make(map[string]int)
 	for _, name := range g.Locks {
@@ -61,7 +61,7 @@ func (s *Call) JobFence(own uint64) uint64 { return cmp.Or(s.CommonFence, own) }
 
 // ticketVariables returns the changes to the environment for --guests. A guest that takes a part has a
 // ticket of its own, and any other guest passes on the one that it has got.
-func (s *Call) ticketVariables(l *client.Locker) []string {
+func (s *Call) ticketVariables(l *locker.Locker) []string {
 	if !s.Opt.Guests {
 		return nil
 	}
@@ -78,7 +78,7 @@ func NewID() string {
 
 // Environment returns the variables that describe the lock to the command, as changes to our own
 // environment. The parameter pid is the process of the hold.
-func (s *Call) Environment(l *client.Locker, id string, pid int) []string {
+func (s *Call) Environment(l *locker.Locker, id string, pid int) []string {
 	changes := append(s.GrantVariables(l.Grant()), nested.Variable+"="+s.holdsValue(l, pid), job.Mark(id))
 	changes = append(changes, s.ticketVariables(l)...)
 	if s.Restores() {
@@ -89,7 +89,7 @@ func (s *Call) Environment(l *client.Locker, id string, pid int) []string {
 
 // LockVariables returns LOCKER_LOCK, LOCKER_FENCE and any slots as changes to the environment. If there is
 // no fence, the second change is the name without "=". Such a change unsets the variable.
-func LockVariables(g client.Grant) []string {
+func LockVariables(g locker.Grant) []string {
 	changes := []string{"LOCKER_LOCK=" + strings.Join(g.Locks, ":"), "LOCKER_FENCE"}
 	if g.Fence != 0 {
 		changes[1] += "=" + strconv.FormatUint(g.Fence, 10)
@@ -113,7 +113,7 @@ func WriteFence(fd int, fence uint64) error {
 // GrantVariables is LockVariables for a request of this lockersh. A lock without slots leaves
 // LOCKER_SLOTS alone, so that a job keeps its GPUs inside a second lock. But slots that were granted
 // before format 6 have no numbers, and those of an outer hold must not pass for them.
-func (s *Call) GrantVariables(g client.Grant) []string {
+func (s *Call) GrantVariables(g locker.Grant) []string {
 	g.Fence = s.JobFence(g.Fence)
 	if s.Request.Slots > 0 && len(g.Slots) == 0 {
 		return append(LockVariables(g), slotsVariable)

@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/badstart"
 	"github.com/lockerd/lockerd/internal/job"
 )
@@ -31,7 +31,7 @@ func (s *Call) End(code int, err error) int {
 	start, notStarted := errors.AsType[*job.StartError](err)
 	isBusy := errors.As(err, new(exitcode.Busy))
 	switch {
-	case errors.Is(err, client.ErrSkipped):
+	case errors.Is(err, locker.ErrSkipped):
 		if s.Opt.Verbose {
 			fmt.Fprintln(outlet.Stderr(), "lockersh:", err)
 		}
@@ -40,7 +40,7 @@ func (s *Call) End(code int, err error) int {
 		return code
 	case notStarted && errors.Is(err, syscall.ENOENT) && len(s.Command.Argv) == 1 && strings.Contains(start.Name, " "):
 		err = fmt.Errorf("%w; to run this text with a shell, leave out --", err)
-	case errors.Is(err, client.ErrNoServer):
+	case errors.Is(err, locker.ErrNoServer):
 		err = fmt.Errorf("%w%s", err, s.localHint())
 	}
 	return exitcode.Failed(code, err)
@@ -56,7 +56,7 @@ func ReportUnreleased(names string, patience time.Duration, err error) {
 }
 
 // NoteUnstarted returns the status for keep.GiveBack. If the command itself is the cause, the log gets the error.
-func (s *Call) NoteUnstarted(l *client.Locker, cause error) (status int) {
+func (s *Call) NoteUnstarted(l *locker.Locker, cause error) (status int) {
 	notTheCommand := errors.Is(cause, job.ErrGateEnded) || errors.Is(cause, job.ErrExpired) || errors.Is(cause, syscall.EAGAIN)
 	if !errors.As(cause, new(*job.StartError)) || notTheCommand {
 		return 0

@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/internal/settings/explain"
@@ -41,7 +41,7 @@ type outlookTeller struct {
 }
 
 // newOutlookTeller returns nil if the user sees no such line.
-func (s *Call) newOutlookTeller(l *client.Locker, toMove string) *outlookTeller {
+func (s *Call) newOutlookTeller(l *locker.Locker, toMove string) *outlookTeller {
 	inCluster := !s.Opt.Local && l.Fence() != 0 // a server of IPC::Locker has no fences
 	if !s.Opt.Verbose || !inCluster {
 		return nil
@@ -50,7 +50,7 @@ func (s *Call) newOutlookTeller(l *client.Locker, toMove string) *outlookTeller 
 }
 
 // AddOutlook adds the line to the frontend of a job below a shepherd.
-func (s *Call) AddOutlook(front *keep.Frontend, l *client.Locker, j *work.Job) {
+func (s *Call) AddOutlook(front *keep.Frontend, l *locker.Locker, j *work.Job) {
 	teller := s.newOutlookTeller(l, "--failover")
 	if teller != nil {
 		front.Outlook = teller.setTerms
@@ -59,7 +59,7 @@ func (s *Call) AddOutlook(front *keep.Frontend, l *client.Locker, j *work.Job) {
 }
 
 // TellOutlook is for the modes without a shepherd, in which the answer never changes. writesTo is from Refresher.Refresh.
-func (s *Call) TellOutlook(l *client.Locker, writesTo string, noNode bool, toMove string) {
+func (s *Call) TellOutlook(l *locker.Locker, writesTo string, noNode bool, toMove string) {
 	teller := s.newOutlookTeller(l, toMove)
 	if teller != nil {
 		teller.setTerms(holder.Terms{Lease: s.Request.Lease, Writes: holder.Writes{Path: writesTo, Named: true, NoNode: noNode}}, "")
@@ -89,7 +89,7 @@ func (t *outlookTeller) update(change func()) {
 }
 
 // watch is the errand that looks for the pins of which the renewals know nothing.
-func (t *outlookTeller) watch(ctx context.Context, l *client.Locker, j *work.Job) {
+func (t *outlookTeller) watch(ctx context.Context, l *locker.Locker, j *work.Job) {
 	movesInSilence := t.s.Request.Failover > 0 || t.s.Request.Lease > 0
 	for ctxtime.Sleep(ctx, outlookInterval) == nil {
 		var wouldPin, partPinnedBy string
@@ -108,11 +108,11 @@ func (t *outlookTeller) watch(ctx context.Context, l *client.Locker, j *work.Job
 }
 
 // pinOfParts returns the cause of a pin among the holds of this host that are under the hold l, or "".
-func pinOfParts(ctx context.Context, l *client.Locker) (kind fact.Pin, pinnedBy string, err error) {
+func pinOfParts(ctx context.Context, l *locker.Locker) (kind fact.Pin, pinnedBy string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
 	defer cancel()
 	table, err := l.HostTable(ctx)
-	slices.SortFunc(table.Holds, func(a, b client.HoldInfo) int { return cmp.Compare(a.Fence, b.Fence) }) // parents first
+	slices.SortFunc(table.Holds, func(a, b locker.HoldInfo) int { return cmp.Compare(a.Fence, b.Fence) }) // parents first
 	within := map[uint64]bool{l.Fence(): true}
 	for _, h := range table.Holds {
 		if !within[h.Under] {
@@ -134,7 +134,7 @@ func (s *Call) outlook(t holder.Terms, pinnedBy string) explain.Outlook {
 	o.Replaceable = s.Request.Replace && !s.Request.Awaited
 	failsOverAlone := s.Request.Divide != s.CommonFence && t.Failover > 0 // see runPart
 	o.Inner = s.Request.Divide != 0 && !failsOverAlone
-	if s.Request.HoldLimit != client.NoLimit {
+	if s.Request.HoldLimit != locker.NoLimit {
 		o.Limit = s.Request.HoldLimit.Milliseconds()
 	}
 	if t.RisksLateWrites() {

@@ -7,9 +7,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
-	"github.com/lockerd/lockerd/internal/conn/lockers"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
@@ -29,8 +28,8 @@ const (
 
 // Outcome is what the exit of lockersh must know of the attempts before it. All copies of a Call share it.
 type Outcome struct {
-	asker      *client.Locker // of the latest request, or nil
-	away       *client.Locker // has the note that the call is away; nil if there is none
+	asker      *locker.Locker // of the latest request, or nil
+	away       *locker.Locker // has the note that the call is away; nil if there is none
 	accounted  bool           // a hold, our own or an outer one, has the result, or the call has sent its report
 	Unrestored bool           // the latest attempt could not restore the job
 	GaveWay    bool           // the job waits to continue, and the cluster keeps its run open until it does so anywhere
@@ -41,22 +40,22 @@ type Outcome struct {
 }
 
 // Leave notes that the call is away. It must come before the call gives the grant of l back.
-func (c *Outcome) Leave(l *client.Locker) {
+func (c *Outcome) Leave(l *locker.Locker) {
 	ctx, cancel := context.WithTimeout(context.Background(), awayTime)
 	defer cancel()
-	lockers.NoteAway(ctx, l, awayReason)
+	l.NoteAway(ctx, awayReason)
 	c.noteAway(l)
 }
 
 // LeaveIfNew is Leave before ReleaseNew, which gives no earlier hold back.
-func (c *Outcome) LeaveIfNew(l *client.Locker, earlier []uint64) {
+func (c *Outcome) LeaveIfNew(l *locker.Locker, earlier []uint64) {
 	if !slices.Contains(earlier, l.Fence()) {
 		c.Leave(l)
 	}
 }
 
 // noteAway replaces the note of an earlier request by that of l.
-func (c *Outcome) noteAway(l *client.Locker) {
+func (c *Outcome) noteAway(l *locker.Locker) {
 	if c.away != l {
 		c.comeBack()
 	}
@@ -70,12 +69,12 @@ func (c *Outcome) comeBack() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), awayTime)
 	defer cancel()
-	lockers.ComeBack(ctx, c.away)
+	c.away.ComeBack(ctx)
 	c.away = nil
 }
 
 // GiveBack releases a grant that the call cannot use. If status is 0, ReportFailure must follow.
-func (c *Outcome) GiveBack(l *client.Locker, status int) {
+func (c *Outcome) GiveBack(l *locker.Locker, status int) {
 	if status == 0 {
 		c.Leave(l)
 	}
@@ -88,16 +87,16 @@ func (s *Call) asCause(err error) error {
 	if status == 0 {
 		return err
 	}
-	return &lockers.Failure{Err: err, Status: uint8(status), Reason: reason}
+	return &locker.Failure{Err: err, Status: uint8(status), Reason: reason}
 }
 
 // Undecided is the cause for a wait that ends before the result of the call is known.
-var Undecided = &lockers.Failure{Err: context.Canceled, Reason: awayReason}
+var Undecided = &locker.Failure{Err: context.Canceled, Reason: awayReason}
 
 // ReportFailure tells the cluster if lockersh ends without having run its job. The user gets the error itself, so
 // a report that fails adds no second line.
 func (s *Call) ReportFailure(code int, err error) {
-	if len(s.Request.Locks) == 0 && errors.Is(err, client.ErrStale) {
+	if len(s.Request.Locks) == 0 && errors.Is(err, locker.ErrStale) {
 		s.Request.Locks = []string{request.StaleTicketLock}
 	}
 	switch {
@@ -111,7 +110,7 @@ func (s *Call) ReportFailure(code int, err error) {
 	}
 	status, reason := s.DescribeFailure(code, err)
 	if reason == "" {
-		if !errors.Is(err, client.ErrNoServer) && !errors.Is(err, exitcode.ErrInputEnded) { // after these, the job may have failed
+		if !errors.Is(err, locker.ErrNoServer) && !errors.Is(err, exitcode.ErrInputEnded) { // after these, the job may have failed
 			s.Outcome.comeBack()
 		}
 		return
@@ -145,7 +144,7 @@ func sendInTime(send func(context.Context) error) error {
 func (s *Call) sendFailure(ctx context.Context, status uint8, reason string) (err error) {
 	l := s.Outcome.asker
 	if l == nil {
-		l, err = client.New(s.Request)
+		l, err = locker.New(s.Request)
 	}
 	if err != nil {
 		return err
@@ -158,18 +157,18 @@ func (s *Call) isWatchedCtrlC(sig exitcode.Signalled) bool {
 	return syscall.Signal(sig) == syscall.SIGINT && s.Request.Job.Name == "" && job.HasTerminal()
 }
 
-// DescribeFailure returns the arguments of client.Locker.ReportFailure, or no reason if there is nothing to report.
+// DescribeFailure returns the arguments of locker.Locker.ReportFailure, or no reason if there is nothing to report.
 // Everybody may read the reason, so it has no words of the command line.
 func (s *Call) DescribeFailure(code int, err error) (status int, reason string) {
 	sig, isSignal := errors.AsType[exitcode.Signalled](err)
 	switch {
 	case err == nil && s.Outcome.Unrestored && code == exitcode.TempFail:
 		return code, "its checkpoint cannot be restored on this host"
-	case err == nil, errors.As(err, new(exitcode.Misuse)), errors.Is(err, client.ErrNoServer):
+	case err == nil, errors.As(err, new(exitcode.Misuse)), errors.Is(err, locker.ErrNoServer):
 		return 0, ""
 	case errors.Is(err, errEmptied):
 		return code, "the shell of a skipped call has emptied the output file"
-	case exitcode.IsSkipped(err), errors.Is(err, client.ErrReplaced), errors.Is(err, client.ErrCancelled):
+	case exitcode.IsSkipped(err), errors.Is(err, locker.ErrReplaced), errors.Is(err, locker.ErrCancelled):
 		return 0, ""
 	case s.Outcome.CallerStatus != 0:
 		return s.Outcome.CallerStatus, "its caller has died during the wait"
@@ -185,9 +184,9 @@ func (s *Call) DescribeFailure(code int, err error) (status int, reason string) 
 		return 128 + int(sig), "a signal has ended the wait"
 	case errors.As(err, new(*job.StartError)):
 		return code, "the command cannot be started"
-	case errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported), errors.Is(err, client.ErrDeadlock):
+	case errors.Is(err, locker.ErrRefused), errors.Is(err, locker.ErrUnsupported), errors.Is(err, locker.ErrDeadlock):
 		return code, "the cluster has refused the request"
-	case errors.Is(err, client.ErrStale):
+	case errors.Is(err, locker.ErrStale):
 		return code, "its ticket is not valid"
 	case code == exitcode.CannotCreate:
 		return code, "its log or another file does not open"

@@ -6,19 +6,19 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 )
 
 // This file opens the file of --log and the paths of --files for a call. Package jobfiles does the work on them.
 
 // ExpectNeighbours is called at the grant g, before anything copies the files.
-func (s *Call) ExpectNeighbours(g client.Grant) {
+func (s *Call) ExpectNeighbours(g locker.Grant) {
 	if len(s.Files.Paths) == 0 {
 		return
 	}

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // This file has what every mode needs after the grant: the terms for package holder, and the release of an unused lock.
@@ -46,18 +46,18 @@ func (s *Call) EndingTime() time.Duration {
 }
 
 // Release releases a lock whose command has not started.
-func Release(l *client.Locker) { giveBack(l, 0) }
+func Release(l *locker.Locker) { giveBack(l, 0) }
 
 // giveBack is keep.GiveBack outside an attempt. If the release fails, it prints a message, but the exit
 // status does not change.
-func giveBack(l *client.Locker, status int) {
+func giveBack(l *locker.Locker, status int) {
 	names := query.HeldNames(l)
 	keep.GiveBack(context.Background(), l, status, func(t holder.Tell) { ReportUnreleased(names, t.Patience, t.Err) })
 }
 
 // ReleaseNew releases the hold, unless an earlier lockersh took it for the process. The parameter
 // earlier lists the fences of the holds that the process had before this lockersh started.
-func ReleaseNew(l *client.Locker, earlier []uint64) {
+func ReleaseNew(l *locker.Locker, earlier []uint64) {
 	if slices.Contains(earlier, l.Fence()) {
 		_ = l.Close() // this does not end the hold
 		return

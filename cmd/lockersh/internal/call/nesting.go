@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/settings/explain"
@@ -25,7 +25,7 @@ import (
 // This file handles a call that runs inside another job: it reuses the outer lock (--reentrant, --ticket), or detects a deadlock with it.
 
 // runInside runs the command under the outer hold h, whose share g covers the request.
-func (s *Call) runInside(ctx context.Context, m Mode, h nested.Hold, g *client.Grant) (code int, err error) {
+func (s *Call) runInside(ctx context.Context, m Mode, h nested.Hold, g *locker.Grant) (code int, err error) {
 	s.CommonFence = h.Common
 	switch {
 	case !query.Divides(&s.Request):
@@ -53,7 +53,7 @@ func (s *Call) runPart(ctx context.Context, m Mode, h nested.Hold) (code int, er
 	part := *s
 	o := &part.Request
 	o.Divide, o.Locks = h.Fence, locks
-	o.Lease, o.HoldLimit = 0, client.NoLimit
+	o.Lease, o.HoldLimit = 0, locker.NoLimit
 	if part.MovesWithOuterJob() {
 		o.Failover = 0
 	}
@@ -71,11 +71,11 @@ func (s *Call) MovesWithOuterJob() bool {
 
 // warnOfOuterFailover warns if the outer hold g of --reentrant can fail over, although our --files are on the
 // network file system at mount. Only its own lockersh can pin a hold.
-func (s *Call) warnOfOuterFailover(g *client.Grant, mount string) {
+func (s *Call) warnOfOuterFailover(g *locker.Grant, mount string) {
 	if mount == "" || s.Opt.AcceptLateWrites {
 		return
 	}
-	l, err := client.New(s.Request)
+	l, err := locker.New(s.Request)
 	if err != nil {
 		return
 	}
@@ -99,7 +99,7 @@ func (s *Call) endsRest() bool {
 }
 
 // holdsValue returns the value of nested.Variable for the process pid, which runs under the hold l.
-func (s *Call) holdsValue(l *client.Locker, pid int) string {
+func (s *Call) holdsValue(l *locker.Locker, pid int) string {
 	var words []string
 	for _, h := range append(slices.Clone(s.Outer), s.OwnHold(l, pid)) {
 		words = append(words, h.Words()...)
@@ -108,7 +108,7 @@ func (s *Call) holdsValue(l *client.Locker, pid int) string {
 }
 
 // OwnHold returns the hold l as the inner calls of the process pid see it.
-func (s *Call) OwnHold(l *client.Locker, pid int) nested.Hold {
+func (s *Call) OwnHold(l *locker.Locker, pid int) nested.Hold {
 	own := nested.Hold{
 		Outer: transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, PID: pid, Mode: nested.ModeOf(&s.Request, len(l.Slots()) > 0 && l.Grant().Takes == nil),
 		Owner: l.User(), Common: s.JobFence(l.Fence()), Saved: s.Opt.Batch != nil, EndsRest: s.endsRest(),
@@ -224,7 +224,7 @@ func (s *Call) watchDeadlock(ctx context.Context) error {
 		}
 		switch {
 		case state != "" && state == last:
-			return fmt.Errorf("%w: %s; this lockersh runs inside that hold, and would wait forever: %s", client.ErrDeadlock, cycle, remedy)
+			return fmt.Errorf("%w: %s; this lockersh runs inside that hold, and would wait forever: %s", locker.ErrDeadlock, cycle, remedy)
 		case state == "" && !warned:
 			fmt.Fprintf(outlet.Stderr(), "lockersh: deadlock: %s; this lockersh runs inside that hold, and would wait forever unless that hold ends first: %s\n", cycle, remedy)
 			warned = true
@@ -243,7 +243,7 @@ func (s *Call) watchDeadlock(ctx context.Context) error {
 func (s *Call) blockingOuter(ctx context.Context) (int, error) {
 	for i, h := range s.Outer {
 		held, err := nested.LocksHeldBy(ctx, &s.Request, h)
-		if errors.As(err, new(exitcode.Misuse)) || errors.Is(err, client.ErrRefused) { // a second question would fail too
+		if errors.As(err, new(exitcode.Misuse)) || errors.Is(err, locker.ErrRefused) { // a second question would fail too
 			continue
 		}
 		if err != nil {
@@ -262,7 +262,7 @@ func (s *Call) findReservation() (err error) {
 	if o.Ticket, err = ticket.Read(s.Opt.Ticket); err != nil {
 		return exitcode.Misuse{Err: err}
 	}
-	l, err := client.New(*o)
+	l, err := locker.New(*o)
 	if err != nil {
 		return exitcode.Misuse{Err: err}
 	}
@@ -273,7 +273,7 @@ func (s *Call) findReservation() (err error) {
 		return err
 	}
 	if missing := query.Without(o.Locks, r.Locks); len(missing) > 0 && (o.All || len(missing) == len(o.Locks)) {
-		return fmt.Errorf("%w: it is for %s, not for %s", client.ErrStale, query.ShowNames(r.Locks), query.ShowNames(missing))
+		return fmt.Errorf("%w: it is for %s, not for %s", locker.ErrStale, query.ShowNames(r.Locks), query.ShowNames(missing))
 	}
 	s.CommonFence, o.Guests = r.Fence, s.Opt.Guests && query.Divides(&s.Request)
 	switch {

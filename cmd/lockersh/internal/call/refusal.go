@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/request"
 )
 
@@ -34,14 +34,14 @@ func (s *Call) sendRefusal(ctx context.Context) error {
 	if name == "" || mayBorrow {
 		return nil
 	}
-	report := client.Options{
+	report := locker.Options{
 		Hosts: o.Hosts, Port: o.Port, Family: o.Family, Dial: o.Dial, Locks: locks,
-		Job: client.Job{Name: name, Reports: true, Arguments: []string{}, Began: o.Job.Began},
+		Job: locker.Job{Name: name, Reports: true, Arguments: []string{}, Began: o.Job.Began},
 	}
-	l, err := client.New(report)
+	l, err := locker.New(report)
 	if o.Job.Name != "" && (err != nil || len(locks) == 0) { // the names of the locks may be what the client refuses
 		report.Locks = []string{request.RefusedLineLock}
-		l, err = client.New(report)
+		l, err = locker.New(report)
 	}
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func (s *Call) sendRefusal(ctx context.Context) error {
 }
 
 // resultLocks returns the locks under which the cluster lists a job. Pools count only if it has no whole lock.
-func resultLocks(o *client.Options) []string {
+func resultLocks(o *locker.Options) []string {
 	whole := slices.DeleteFunc(slices.Clone(o.Locks), func(name string) bool {
 		_, isPool := o.Amounts[name]
 		return isPool || o.Shared || o.Take > 0 || o.Slots > 0

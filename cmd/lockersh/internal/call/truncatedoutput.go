@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -45,7 +45,7 @@ func (s *Call) isOutOfRunsReach(err error) bool {
 	if exitcode.IsSkipped(err) {
 		hosts = hostsOfOwner(why, transport.ToUTF8(l.WaitedFor()))
 	}
-	return len(hosts) > 0 && !slices.Contains(hosts, "") && !slices.Contains(hosts, transport.ToUTF8(client.FQDN()))
+	return len(hosts) > 0 && !slices.Contains(hosts, "") && !slices.Contains(hosts, transport.ToUTF8(locker.FQDN()))
 }
 
 // hostsOfHolders returns nil if the answer lacks some holders.

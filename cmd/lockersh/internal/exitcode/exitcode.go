@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"syscall"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/nothread"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/request"
@@ -27,28 +27,28 @@ func Failure(code int, err error) *keep.Failure {
 
 // IsSkipped reports whether another run with --once has taken the place of the call, with or without success.
 func IsSkipped(err error) bool {
-	return errors.Is(err, client.ErrSkipped) || errors.As(err, new(*client.RunFailedError))
+	return errors.Is(err, locker.ErrSkipped) || errors.As(err, new(*locker.RunFailedError))
 }
 
 // Of returns the exit status for an error of package client.
 func Of(err error) int {
-	run, runFailed := errors.AsType[*client.RunFailedError](err)
+	run, runFailed := errors.AsType[*locker.RunFailedError](err)
 	switch {
 	case runFailed:
 		return int(run.Status)
 	case err == nil:
 		return 0
-	case errors.Is(err, client.ErrLost), errors.Is(err, client.ErrStale), errors.Is(err, request.ErrGrantEnded):
+	case errors.Is(err, locker.ErrLost), errors.Is(err, locker.ErrStale), errors.Is(err, request.ErrGrantEnded):
 		return Lost
-	case errors.Is(err, client.ErrReplaced):
+	case errors.Is(err, locker.ErrReplaced):
 		return Replaced
-	case errors.Is(err, client.ErrCancelled):
+	case errors.Is(err, locker.ErrCancelled):
 		return Cancelled
-	case errors.Is(err, client.ErrDeadlock):
+	case errors.Is(err, locker.ErrDeadlock):
 		return Deadlock
-	case errors.Is(err, client.ErrBusy), errors.Is(err, client.ErrTimeout):
+	case errors.Is(err, locker.ErrBusy), errors.Is(err, locker.ErrTimeout):
 		return TempFail
-	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrRefused), errors.Is(err, client.ErrUnsupported):
+	case errors.Is(err, locker.ErrNoServer), errors.Is(err, locker.ErrRefused), errors.Is(err, locker.ErrUnsupported):
 		return Unavailable
 	}
 	return Internal

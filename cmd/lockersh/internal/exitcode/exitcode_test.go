@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/shtest"
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -31,12 +31,12 @@ func TestGrantThatEndsUnheardIsALossOnlyForLockersh(t *testing.T) {
 		}
 		return transport.Status{Fault: &transport.Fault{Word: transport.WordRefused, Text: refusal}}.Append(nil, 2)
 	})
-	l, err := client.New(client.Options{Hosts: []string{server}, Locks: ask.Locks})
+	l, err := locker.New(locker.Options{Hosts: []string{server}, Locks: ask.Locks})
 	if err != nil {
 		t.Fatal(err)
 	}
 	err = l.Lock(t.Context())
-	if !errors.Is(err, client.ErrRefused) || errors.Is(err, client.ErrLost) || Of(err) != Lost {
+	if !errors.Is(err, locker.ErrRefused) || errors.Is(err, locker.ErrLost) || Of(err) != Lost {
 		t.Errorf("got %v, with the status %d; want a refusal with the status %d", err, Of(err), Lost)
 	}
 }

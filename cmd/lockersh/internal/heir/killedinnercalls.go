@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -25,7 +25,7 @@ import (
 // ReleaseKilledParts releases the holds of inner calls with --files that have been killed together with the job j.
 // On a host without a node, nobody else has seen their end, and their pins would last for good.
 // It is an errand that acts just before the release. If it fails, lockctl why names the hold and the remedy.
-func (w *Will) ReleaseKilledParts(working context.Context, l *client.Locker, j *work.Job) {
+func (w *Will) ReleaseKilledParts(working context.Context, l *locker.Locker, j *work.Job) {
 	<-working.Done()
 	ended := j.EndedShepherds()
 	if len(ended) == 0 {
@@ -54,7 +54,7 @@ func (w *Will) ReleaseKilledParts(working context.Context, l *client.Locker, j *
 }
 
 // flushAndRelease leaves the hold as it is if the file server hangs.
-func (w *Will) flushAndRelease(h client.HoldInfo, files netfs.Files) {
+func (w *Will) flushAndRelease(h locker.HoldInfo, files netfs.Files) {
 	err := netfs.Run(context.Background(), files.Flush, func(p netfs.Progress) error {
 		if time.Since(p.Since) >= holder.ReleaseTime {
 			return jobfiles.ServerHangs(p.Path)
@@ -65,8 +65,8 @@ func (w *Will) flushAndRelease(h client.HoldInfo, files netfs.Files) {
 		return
 	}
 	o := w.Options()
-	o.Locks, o.All, o.User, o.HoldLimit = h.Locks, len(h.Locks) > 1, h.Owner, client.NoLimit
-	inner, err := client.Adopt(o, client.Grant{Locks: h.Locks, Fence: h.Fence, Since: client.Clock()})
+	o.Locks, o.All, o.User, o.HoldLimit = h.Locks, len(h.Locks) > 1, h.Owner, locker.NoLimit
+	inner, err := locker.Adopt(o, locker.Grant{Locks: h.Locks, Fence: h.Fence, Since: locker.Clock()})
 	if err != nil {
 		return
 	}

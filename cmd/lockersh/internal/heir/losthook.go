@@ -6,9 +6,9 @@ import (
 	"os"
 	"strconv"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 )
 
@@ -23,14 +23,14 @@ type LostHook struct {
 
 // LostVariables returns the environment variables that describe a loss to the hook of
 // --on-lost-run. pid is the pid of the command that has lost the lock, not of the hook.
-func LostVariables(l *client.Locker, commonFence uint64, cause string, pid int) []string {
+func LostVariables(l *locker.Locker, commonFence uint64, cause string, pid int) []string {
 	g := l.Grant()
 	g.Fence = cmp.Or(commonFence, g.Fence)
 	return append(call.LockVariables(g), "LOCKER_LOST="+cause, "LOCKER_PID="+strconv.Itoa(pid))
 }
 
 // Start starts the command, if there is one. The parameters are those of LostVariables.
-func (h *LostHook) Start(l *client.Locker, cause string, pid int) {
+func (h *LostHook) Start(l *locker.Locker, cause string, pid int) {
 	if h.Command == "" {
 		return
 	}

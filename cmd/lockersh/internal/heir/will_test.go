@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 )
 
@@ -29,7 +29,7 @@ func TestHeirKeepsItsClusterWhenTheConfigurationChanges(t *testing.T) {
 	opt, err := options.Parse([]string{"--lock", "a", "true"}, false)
 	check(err)
 	s := call.New(&opt, time.Now())
-	l, err := client.Adopt(s.Request, client.Grant{Locks: []string{"a"}, Fence: 1})
+	l, err := locker.Adopt(s.Request, locker.Grant{Locks: []string{"a"}, Fence: 1})
 	check(err)
 	defer l.Close()
 

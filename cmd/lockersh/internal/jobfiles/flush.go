@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/threads"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -100,7 +100,7 @@ func (f Set) FlushAll(ctx context.Context) holder.Flushed {
 }
 
 // FlushUnder returns keep.Frontend.Flush. If that takes long, lockctl why says so.
-func (f Set) FlushUnder(l *client.Locker) func(context.Context, holder.Flush) holder.Flushed {
+func (f Set) FlushUnder(l *locker.Locker) func(context.Context, holder.Flush) holder.Flushed {
 	return func(ctx context.Context, a holder.Flush) holder.Flushed {
 		if writes := f.writesOf(a); a.Killed && writes.KeepLock() {
 			return f.flushKilled(ctx, l, writes, false)

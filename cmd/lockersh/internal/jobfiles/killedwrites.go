@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/settle"
@@ -33,7 +33,7 @@ func (f Set) writesOf(a holder.Flush) fact.Writes {
 //
 // The flush takes the place of the node's sync, which no signal could interrupt, and which waits for other jobs too.
 // Files outside --files need no flush: the job's processes have ended, and close(2) has sent their writes.
-func (f Set) flushKilled(ctx context.Context, l *client.Locker, writes fact.Writes, hurried bool) holder.Flushed {
+func (f Set) flushKilled(ctx context.Context, l *locker.Locker, writes fact.Writes, hurried bool) holder.Flushed {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var tell sync.Once
@@ -72,7 +72,7 @@ func asTask(call func(device string) error) func(context.Context, string) error 
 }
 
 // FlushAfterExit is FlushUnder for work that is not our child. Older kernels may not tell whether a signal has ended it.
-func (f Set) FlushAfterExit(l *client.Locker, exit *pidfd.Exit) func(context.Context, holder.Flush) holder.Flushed {
+func (f Set) FlushAfterExit(l *locker.Locker, exit *pidfd.Exit) func(context.Context, holder.Flush) holder.Flushed {
 	return func(ctx context.Context, a holder.Flush) holder.Flushed {
 		if writes := f.writesOf(a); !a.Killed && writes.KeepLock() {
 			status, known := exit.Status(work.ExitPatience)

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/logpipe"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -182,7 +182,7 @@ func (g *Log) seekEnd() (int64, error) {
 }
 
 // Announce tells the cluster the path, so that it is known even if this host dies.
-func (g *Log) Announce(ctx context.Context, l *client.Locker) {
+func (g *Log) Announce(ctx context.Context, l *locker.Locker) {
 	if g != nil {
 		_ = l.ReportOutput(ctx, transport.Output{Path: transport.FromUTF8(g.Path)}) // Report says if this does not work
 	}
@@ -190,7 +190,7 @@ func (g *Log) Announce(ctx context.Context, l *client.Locker) {
 
 // Report sends the end of the output to the cluster. Call it before the release: the next holder may
 // write to the same file.
-func (g *Log) Report(l *client.Locker, patience time.Duration) {
+func (g *Log) Report(l *locker.Locker, patience time.Duration) {
 	if g == nil {
 		return
 	}
@@ -201,7 +201,7 @@ func (g *Log) Report(l *client.Locker, patience time.Duration) {
 	if err == nil {
 		err = l.ReportOutput(ctx, o)
 	}
-	if err != nil && !errors.Is(err, client.ErrUnsupported) { // IPC::Locker keeps no output
+	if err != nil && !errors.Is(err, locker.ErrUnsupported) { // IPC::Locker keeps no output
 		fmt.Fprintf(outlet.Stderr(), "lockersh: lockctl logs will lack this run, whose output is in %s: %v\n", transport.Printable(o.Path), err)
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/transport"
@@ -26,7 +26,7 @@ import (
 
 // Prepare is Refresher.Refresh for a hold of our own. It also notes the file systems of --files in the hold, so that
 // the node syncs them if the work ends without a flush. w is nil unless the hold can get further warnings.
-func (s Refresher) Prepare(ctx context.Context, l *client.Locker, signals <-chan os.Signal, w *work.Warnings) (shared string, f *keep.Failure) {
+func (s Refresher) Prepare(ctx context.Context, l *locker.Locker, signals <-chan os.Signal, w *work.Warnings) (shared string, f *keep.Failure) {
 	shared, f = s.Refresh(ctx, l, signals)
 	if f != nil || shared == "" || s.AcceptsLateWrites {
 		return shared, f
@@ -72,7 +72,7 @@ type Refresher struct {
 
 // Refresh makes this host's view current for the new hold l, which is nil under the hold of an outer job. It
 // returns a path of --files that may be on a network file system, or "". After a failure, the work must not begin.
-func (s Refresher) Refresh(ctx context.Context, l *client.Locker, signals <-chan os.Signal) (shared string, f *keep.Failure) {
+func (s Refresher) Refresh(ctx context.Context, l *locker.Locker, signals <-chan os.Signal) (shared string, f *keep.Failure) {
 	if !MayHaveFileServer() && len(s.Files.Paths)+len(s.Files.Streams) == 0 {
 		return "", nil
 	}
@@ -92,7 +92,7 @@ func (s Refresher) Refresh(ctx context.Context, l *client.Locker, signals <-chan
 		return "", exitcode.Failure(exitcode.Cancelled, interruption)
 	case err == nil:
 		return shared, nil
-	case errors.Is(err, client.ErrLost):
+	case errors.Is(err, locker.ErrLost):
 		return "", exitcode.Failure(exitcode.Lost, err)
 	case errors.As(err, new(exitcode.Misuse)):
 		return "", &keep.Failure{Status: exitcode.Usage, Err: err, Listed: true}
@@ -104,7 +104,7 @@ func (s Refresher) Refresh(ctx context.Context, l *client.Locker, signals <-chan
 }
 
 // refreshBriefly is for a job without --files, which may not need the file server at all.
-func (s Refresher) refreshBriefly(ctx context.Context, l *client.Locker) {
+func (s Refresher) refreshBriefly(ctx context.Context, l *locker.Locker) {
 	ctx, cancel := context.WithTimeout(ctx, briefStall)
 	defer cancel()
 	_, err := s.runRefresh(ctx, func(netfs.Progress) error { return checkStillHeld(l) })
@@ -117,7 +117,7 @@ func (s Refresher) refreshBriefly(ctx context.Context, l *client.Locker) {
 }
 
 // refreshFully waits as long as it takes, and tells the user and the cluster for what.
-func (s Refresher) refreshFully(ctx context.Context, l *client.Locker) (shared string, err error) {
+func (s Refresher) refreshFully(ctx context.Context, l *locker.Locker) (shared string, err error) {
 	slow, note := s.Wait.Slow(), refreshNote{lock: l}
 	defer note.remove()
 	return s.runRefresh(ctx, func(p netfs.Progress) error {
@@ -186,24 +186,24 @@ func (s Refresher) tellOfSkipped(r netfs.Refreshed) {
 	outlet.Notice(s.Files.quiet, "--files could not refresh %s %s; the job may see old data there", count, transport.Printable(r.Example))
 }
 
-func checkStillHeld(l *client.Locker) error {
+func checkStillHeld(l *locker.Locker) error {
 	if l != nil && !l.Locked() {
-		return fmt.Errorf("%w before the work had begun", client.ErrLost)
+		return fmt.Errorf("%w before the work had begun", locker.ErrLost)
 	}
 	return nil
 }
 
 // A refreshNote is the warning by which lockctl why explains a slow refresh.
 type refreshNote struct {
-	lock  *client.Locker // nil for no note
+	lock  *locker.Locker // nil for no note
 	sent  bool           // the cluster may have a text
 	shown string         // the text that it has confirmed
 }
 
 func (n *refreshNote) show(ctx context.Context, p netfs.Progress) {
-	kind, text := client.WarningCaveat, "the job has not begun, because it still refreshes its --files"
+	kind, text := locker.WarningCaveat, "the job has not begun, because it still refreshes its --files"
 	if p.Stalled() {
-		kind, text = client.WarningOther, "the job has not begun, because it waits for the file server of "+p.Path
+		kind, text = locker.WarningOther, "the job has not begun, because it waits for the file server of "+p.Path
 	}
 	if n.lock == nil || text == n.shown {
 		return

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -19,12 +19,12 @@ import (
 const Mixed = "mixed"
 
 // mixedShareOf is ShareOf if the request or the outer hold has amounts by name.
-func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, error) {
+func mixedShareOf(ctx context.Context, want *locker.Options, h Hold) (*locker.Grant, error) {
 	parts, err := partsOf(ctx, want, h)
 	if err != nil || len(parts) == 0 {
 		return nil, err
 	}
-	isMixed := slices.ContainsFunc(parts, func(p client.HoldInfo) bool { return len(p.Numbers) > 0 || p.Mode != parts[0].Mode })
+	isMixed := slices.ContainsFunc(parts, func(p locker.HoldInfo) bool { return len(p.Numbers) > 0 || p.Mode != parts[0].Mode })
 	if !isMixed && want.Amounts == nil { // such as a guest, which has its parent's mode
 		h.Mode = parts[0].Mode
 		if !FitsInto(want, h) {
@@ -32,7 +32,7 @@ func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Gr
 		}
 		return ShareOf(ctx, want, h)
 	}
-	g := &client.Grant{Fence: h.Fence}
+	g := &locker.Grant{Fence: h.Fence}
 	for _, part := range parts {
 		numbers, covered := numbersOf(want, part)
 		if !covered {
@@ -47,17 +47,17 @@ func mixedShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Gr
 }
 
 // partsOf asks the cluster what the outer hold h has of each wanted lock.
-func partsOf(ctx context.Context, want *client.Options, h Hold) ([]client.HoldInfo, error) {
-	l, err := client.New(*want)
+func partsOf(ctx context.Context, want *locker.Options, h Hold) ([]locker.HoldInfo, error) {
+	l, err := locker.New(*want)
 	if err != nil {
 		return nil, exitcode.Misuse{Err: err}
 	}
 	holds, err := l.Holders(ctx)
-	return slices.DeleteFunc(holds, func(p client.HoldInfo) bool { return p.Fence != h.Fence || p.Owner != h.Owner }), err
+	return slices.DeleteFunc(holds, func(p locker.HoldInfo) bool { return p.Fence != h.Fence || p.Owner != h.Owner }), err
 }
 
 // numbersOf reports whether a result of partsOf covers what the request wants of its lock, and returns the slots for it.
-func numbersOf(want *client.Options, part client.HoldInfo) (numbers []uint32, covered bool) {
+func numbersOf(want *locker.Options, part locker.HoldInfo) (numbers []uint32, covered bool) {
 	name, mode, numbers := part.Lock, part.Mode, part.Numbers
 	take := options.TakeOf(want, name)
 	if take == 0 {
@@ -72,7 +72,7 @@ func numbersOf(want *client.Options, part client.HoldInfo) (numbers []uint32, co
 }
 
 // ModeOf returns the mode of a hold for [Variable]. numbered says that the hold has slot numbers.
-func ModeOf(want *client.Options, numbered bool) string {
+func ModeOf(want *locker.Options, numbered bool) string {
 	switch {
 	case want.Shared:
 		return "shared"
@@ -83,12 +83,12 @@ func ModeOf(want *client.Options, numbered bool) string {
 }
 
 // FitsInto reports whether the outer hold h is exclusive, or may have the requested mode.
-func FitsInto(want *client.Options, h Hold) bool {
+func FitsInto(want *locker.Options, h Hold) bool {
 	return h.Mode == Exclusive || h.Mode == Mixed || want.Amounts != nil || h.Mode == ModeOf(want, false) || h.InSlots() && options.TakesSlots(want, true)
 }
 
 // ShareOf returns the part of the outer hold h that covers the request, or nil.
-func ShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, error) {
+func ShareOf(ctx context.Context, want *locker.Options, h Hold) (*locker.Grant, error) {
 	if h.Mode == Mixed || want.Amounts != nil {
 		return mixedShareOf(ctx, want, h)
 	}
@@ -97,7 +97,7 @@ func ShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, 
 	if err != nil || len(held) < n {
 		return nil, err
 	}
-	g := &client.Grant{Locks: held[:n], Fence: h.Fence}
+	g := &locker.Grant{Locks: held[:n], Fence: h.Fence}
 	if !options.TakesSlots(want, h.InSlots()) {
 		return g, nil
 	}
@@ -116,16 +116,16 @@ func ShareOf(ctx context.Context, want *client.Options, h Hold) (*client.Grant, 
 }
 
 // slotsHeldBy returns the slots that the outer hold h has in one lock. An exclusive hold has them all.
-func slotsHeldBy(ctx context.Context, want *client.Options, h Hold, name string) (numbers []uint32, err error) {
+func slotsHeldBy(ctx context.Context, want *locker.Options, h Hold, name string) (numbers []uint32, err error) {
 	if h.InSlots() {
 		parts, err := partsOf(ctx, want, h)
-		at := slices.IndexFunc(parts, func(p client.HoldInfo) bool { return p.Lock == name })
+		at := slices.IndexFunc(parts, func(p locker.HoldInfo) bool { return p.Lock == name })
 		if at < 0 {
 			return nil, err
 		}
 		return parts[at].Numbers, nil
 	}
-	l, err := client.New(*want)
+	l, err := locker.New(*want)
 	if err != nil {
 		return nil, exitcode.Misuse{Err: err}
 	}
@@ -137,11 +137,11 @@ func slotsHeldBy(ctx context.Context, want *client.Options, h Hold, name string)
 }
 
 // LocksHeldBy asks the cluster which of the wanted locks belong to the outer hold h now.
-func LocksHeldBy(ctx context.Context, want *client.Options, h Hold) (held []string, err error) {
+func LocksHeldBy(ctx context.Context, want *locker.Options, h Hold) (held []string, err error) {
 	for _, name := range want.Locks {
 		o := *want
 		o.User, o.Locks, o.Amounts = h.Owner, []string{name}, nil
-		l, err := client.New(o)
+		l, err := locker.New(o)
 		if err != nil {
 			return nil, exitcode.Misuse{Err: err}
 		}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/holding/outer"
 )
 
@@ -39,7 +39,7 @@ func Checksums(locks ...string) string {
 }
 
 // YieldsTo reports whether a request can end the hold, in order to get one of its locks.
-func (y Yielding) YieldsTo(o *client.Options) bool {
+func (y Yielding) YieldsTo(o *locker.Options) bool {
 	outranks := y.Replaceable && o.Replace || y.Preemptible && y.Priority < int(o.Priority)
 	return outranks && slices.ContainsFunc(o.Locks, func(name string) bool { return strings.Contains(y.Locks, Checksums(name)) })
 }

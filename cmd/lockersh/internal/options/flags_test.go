@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/getopttest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -84,7 +84,7 @@ func TestOptionsBecomeSettings(t *testing.T) {
 	if !reflect.DeepEqual(o.Locks, []string{"a", "b", "c"}) || !reflect.DeepEqual(o.Hosts, []string{"h", "i:7"}) {
 		t.Errorf("got the locks %q and hosts %q, want a, b, c and h, i:7", o.Locks, o.Hosts)
 	}
-	if !o.Autounlock || o.HoldLimit != client.NoLimit || !o.KeepOnClose || o.WaitLimit != 0 || o.NeedFence {
+	if !o.Autounlock || o.HoldLimit != locker.NoLimit || !o.KeepOnClose || o.WaitLimit != 0 || o.NeedFence {
 		t.Errorf("got wrong defaults: %+v", o)
 	}
 	if !reflect.DeepEqual(s.job.Argv, []string{"echo", "x"}) {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/ticket"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // readPool reads --newest, --replace, --reason, --ticket and --print-env.
@@ -33,12 +33,12 @@ func (s *Options) readPool(r *raw, fs *pflag.FlagSet) error {
 
 // TakesSlots reports whether the request is for slots. With --take and a choice of names, that depends
 // on the cluster: pooled says whether the locks are known to have slots.
-func TakesSlots(o *client.Options, pooled bool) bool {
+func TakesSlots(o *locker.Options, pooled bool) bool {
 	return o.Slots > 0 || o.Take > 0 && !o.Shared && (pooled || o.All || len(o.Locks) == 1)
 }
 
 // TakeOf returns how many slots the request wants of a lock that has slots. 0 stands for the lock itself.
-func TakeOf(o *client.Options, name string) uint32 {
+func TakeOf(o *locker.Options, name string) uint32 {
 	if a, ok := o.Amounts[name]; ok {
 		return max(1, a.Take)
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
@@ -43,7 +43,7 @@ func (at site) salvage(args []string) Options {
 	s := Options{Reentrant: r.reentrant, locker: servers}
 	o := &s.locker
 	o.Locks, o.All, o.Shared, o.Once, o.Newest = r.locks.list, true, r.shared, time.Duration(r.once), r.newest || r.replace
-	o.Job = client.Job{Name: r.job, Resumes: fs.Changed("checkpoint") || slices.Contains(unset, "checkpoint")}
+	o.Job = locker.Job{Name: r.job, Resumes: fs.Changed("checkpoint") || slices.Contains(unset, "checkpoint")}
 	if slices.Contains(unset, "once") {
 		o.Once = 1 // any time implies the name
 	}
@@ -60,7 +60,7 @@ func (at site) salvage(args []string) Options {
 }
 
 // serversOf reads the serverOptions alone. Of the defaults, it takes only theirs, because another one may be the mistake.
-func (at site) serversOf(fs *pflag.FlagSet) (client.Options, error) {
+func (at site) serversOf(fs *pflag.FlagSet) (locker.Options, error) {
 	args := []string{"--locklist"}
 	for _, name := range serverOptions {
 		if fs.Changed(name) {
@@ -70,7 +70,7 @@ func (at site) serversOf(fs *pflag.FlagSet) (client.Options, error) {
 	at.Lockersh = slices.DeleteFunc(slices.Clone(at.Lockersh), func(d clientconfig.Default) bool { return d.Name != "local" })
 	s, err := at.read(args)
 	if err != nil {
-		return client.Options{}, err
+		return locker.Options{}, err
 	}
 	return s.locker, nil
 }

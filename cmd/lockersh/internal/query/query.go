@@ -6,23 +6,23 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // Divides reports whether a request under another hold wants only a part of it.
-func Divides(want *client.Options) bool {
+func Divides(want *locker.Options) bool {
 	return (want.Take > 0 || want.Amounts != nil) && !want.Shared
 }
 
 // HeldNames returns the names of a hold for a message. Call it before the release, which clears them.
-func HeldNames(l *client.Locker) string {
+func HeldNames(l *locker.Locker) string {
 	return transport.Printable(strings.Join(l.LockNames(), ":"))
 }
 
 // WantedNames returns how many of its locks the request needs. For pooled, see options.TakesSlots.
-func WantedNames(want *client.Options, pooled bool) int {
+func WantedNames(want *locker.Options, pooled bool) int {
 	switch {
 	case want.All:
 		return len(want.Locks)
@@ -33,7 +33,7 @@ func WantedNames(want *client.Options, pooled bool) int {
 }
 
 // Holders returns at least this host's holds of the locks.
-func Holders(ctx context.Context, l *client.Locker, locks []string) (holds []client.HoldInfo, err error) {
+func Holders(ctx context.Context, l *locker.Locker, locks []string) (holds []locker.HoldInfo, err error) {
 	for _, name := range locks {
 		why, err := l.Why(ctx, name)
 		if why.Holds > len(why.Holders) {
@@ -45,7 +45,7 @@ func Holders(ctx context.Context, l *client.Locker, locks []string) (holds []cli
 		}
 		for _, h := range why.Holders {
 			h.Locks, h.Owner = []string{name}, transport.FromUTF8(h.Owner)
-			holds = append(holds, client.HoldInfo(h.Hold))
+			holds = append(holds, locker.HoldInfo(h.Hold))
 		}
 	}
 	return holds, nil
@@ -66,7 +66,7 @@ func WithWaitLimit(limit time.Duration) (context.Context, context.CancelFunc) {
 	if limit == 0 {
 		return context.WithCancel(context.Background())
 	}
-	return context.WithTimeoutCause(context.Background(), limit, client.ErrTimeout)
+	return context.WithTimeoutCause(context.Background(), limit, locker.ErrTimeout)
 }
 
 // OwnerTime is the timeout for asking who holds the lock, after lockersh has given up waiting.

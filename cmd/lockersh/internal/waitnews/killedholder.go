@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/settle"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -24,7 +24,7 @@ import (
 const syncAgainAfter = time.Minute
 
 // syncForKilledHolders runs during the wait for the lock. It sends no request until the server's news names such a hold.
-func (s Reporter) syncForKilledHolders(ctx context.Context, l *client.Locker) {
+func (s Reporter) syncForKilledHolders(ctx context.Context, l *locker.Locker) {
 	type death struct{ fence, proof uint64 }
 	host := settle.NewHost(ctx, settle.Helper)
 	var attempts sync.WaitGroup // pods that have died together wait together
@@ -58,7 +58,7 @@ func (s Reporter) syncForKilledHolders(ctx context.Context, l *client.Locker) {
 }
 
 // syncFor returns nil if the hold has ended, or if its holder has returned.
-func (s Reporter) syncFor(ctx context.Context, host *settle.Host, l *client.Locker, h client.HoldInfo, quiet bool) error {
+func (s Reporter) syncFor(ctx context.Context, host *settle.Host, l *locker.Locker, h locker.HoldInfo, quiet bool) error {
 	if h.Writes.Kernel != birth.KernelTag(pidprobe.Here()) {
 		return errors.New("that job ran on another host")
 	}
@@ -83,9 +83,9 @@ func (s Reporter) syncFor(ctx context.Context, host *settle.Host, l *client.Lock
 	for err == nil {
 		answer := l.ConfirmWrites(ctx, h)
 		switch {
-		case answer == nil, errors.Is(answer, client.ErrLost):
+		case answer == nil, errors.Is(answer, locker.ErrLost):
 			return nil
-		case !errors.Is(answer, client.ErrNoServer):
+		case !errors.Is(answer, locker.ErrNoServer):
 			return answer
 		}
 		err = ctxtime.Sleep(ctx, stuckEvery)

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -25,7 +25,7 @@ type Reporter struct {
 }
 
 // Watch starts the observers of a wait, which end with ctx. queued gets a value when the request is in a queue.
-func (s Reporter) Watch(ctx context.Context, l *client.Locker, queued <-chan int, observers *sync.WaitGroup) {
+func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int, observers *sync.WaitGroup) {
 	if s.Verbose {
 		observers.Go(func() {
 			select {
@@ -49,7 +49,7 @@ func (s Reporter) Watch(ctx context.Context, l *client.Locker, queued <-chan int
 }
 
 // DescribeObstacle returns the end of the message about a busy lock.
-func (s Reporter) DescribeObstacle(l *client.Locker) string {
+func (s Reporter) DescribeObstacle(l *locker.Locker) string {
 	ctx, cancel := context.WithTimeout(context.Background(), query.ExplainTime)
 	defer cancel()
 	return firstObstacle(s.Locks, l.User(), func(name string) (api.Why, error) { return l.Why(ctx, name) })
@@ -84,7 +84,7 @@ func firstObstacle(locks []string, owner string, look func(name string) (api.Why
 
 // NamingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
 // server for the current owner, because the lock may have changed hands during the wait.
-func NamingHolder(l *client.Locker, err error) error {
+func NamingHolder(l *locker.Locker, err error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), query.OwnerTime)
 	defer cancel()
 	owner, unknown := l.Owner(ctx)
@@ -99,7 +99,7 @@ func NamingHolder(l *client.Locker, err error) error {
 
 // ExplainWait prints why the lock is not granted. It uses standard error, because on standard
 // output --verbose prints only the lines that IPC::Locker prints, and scripts may parse them.
-func (s Reporter) ExplainWait(ctx context.Context, l *client.Locker) (told []api.Why) {
+func (s Reporter) ExplainWait(ctx context.Context, l *locker.Locker) (told []api.Why) {
 	told = s.describeLocks(ctx, l)
 	for _, why := range told {
 		for _, line := range explain.Lines(why, func(owner string) bool { return owner == l.User() }) {
@@ -110,7 +110,7 @@ func (s Reporter) ExplainWait(ctx context.Context, l *client.Locker) (told []api
 }
 
 // describeLocks asks about the wanted locks in their order, up to the first error.
-func (s Reporter) describeLocks(ctx context.Context, l *client.Locker) (list []api.Why) {
+func (s Reporter) describeLocks(ctx context.Context, l *locker.Locker) (list []api.Why) {
 	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
 	defer cancel()
 	for _, name := range s.Locks {

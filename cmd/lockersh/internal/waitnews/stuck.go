@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
@@ -24,7 +24,7 @@ const stuckEvery = 3 * time.Second
 
 // watchHolders prints one line if the wait is behind a silent host, left work, or a hold that may never end. An unwatched
 // hold is usual on hosts without a node, so it counts only if the user sees explanations of waits.
-func (s Reporter) watchHolders(ctx context.Context, l *client.Locker, explains bool) {
+func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains bool) {
 	toldOfWork := false
 	for pause := stuckEvery; ctxtime.Sleep(ctx, pause) == nil; {
 		if !l.InQueue() {
@@ -60,7 +60,7 @@ func (s Reporter) watchHolders(ctx context.Context, l *client.Locker, explains b
 }
 
 // watchDrain prints one line if a drain of this host holds the request back. It sends no request.
-func (s Reporter) watchDrain(ctx context.Context, l *client.Locker) {
+func (s Reporter) watchDrain(ctx context.Context, l *locker.Locker) {
 	for ctxtime.Sleep(ctx, stuckEvery) == nil {
 		if drain, ok := l.Drain(); ok {
 			outlet.Notice(s.Quiet, "waiting: %s", drainText(drain))
@@ -81,7 +81,7 @@ func drainText(drain api.Pause) string {
 // ReportStuck explains why the command has not run, if a hold that may never end is in its way. It
 // ignores --quiet, because a schedule would otherwise stop for good without a word. If the lock is busy,
 // it also names left work that is too young for the alarm, because the job that has left it prints nothing.
-func (s Reporter) ReportStuck(ctx context.Context, l *client.Locker, busy bool) {
+func (s Reporter) ReportStuck(ctx context.Context, l *locker.Locker, busy bool) {
 	h, _, _ := s.stuckHolder(ctx, l)
 	if h != nil && (explain.Stuck(*h) || busy && !s.Quiet && isLeftWork(*h)) {
 		fmt.Fprintln(outlet.Stderr(), "lockersh: not run:", stuckText(h)+waitAdvice(h))
@@ -109,7 +109,7 @@ func stuckText(h *api.Hold) string {
 }
 
 // mostStuck returns a hold that may never end, or else one whose host is silent, or else one of left work, or nil.
-func mostStuck(holds []client.HoldInfo) *api.Hold {
+func mostStuck(holds []locker.HoldInfo) *api.Hold {
 	var stuck, left *api.Hold
 	for _, h := range holds {
 		h.Lock, h.Owner = transport.ToUTF8(h.Lock), transport.ToUTF8(h.Owner)
@@ -138,7 +138,7 @@ func moreStuck(stuck *api.Hold, h api.Hold) *api.Hold {
 }
 
 // stuckHolder is like mostStuck, but asks for the holds of the wanted locks. It also returns our place in a queue.
-func (s Reporter) stuckHolder(ctx context.Context, l *client.Locker) (stuck *api.Hold, place int, err error) {
+func (s Reporter) stuckHolder(ctx context.Context, l *locker.Locker) (stuck *api.Hold, place int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
 	defer cancel()
 	var left *api.Hold

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
@@ -21,7 +21,7 @@ import (
 const announceAfter = 2 * time.Second
 
 // announceWait prints one line about a wait that has lasted for announceAfter.
-func (s Reporter) announceWait(ctx context.Context, l *client.Locker) {
+func (s Reporter) announceWait(ctx context.Context, l *locker.Locker) {
 	for ctxtime.Sleep(ctx, announceAfter) == nil {
 		if l.InQueue() {
 			if reason := s.waitReason(ctx, l); ctx.Err() == nil {
@@ -33,7 +33,7 @@ func (s Reporter) announceWait(ctx context.Context, l *client.Locker) {
 }
 
 // waitReason describes the first of the wanted locks that is an obstacle.
-func (s Reporter) waitReason(ctx context.Context, l *client.Locker) string {
+func (s Reporter) waitReason(ctx context.Context, l *locker.Locker) string {
 	ctx, cancel := context.WithTimeout(ctx, query.ExplainTime)
 	defer cancel()
 	for i, name := range s.Locks {

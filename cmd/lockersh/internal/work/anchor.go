@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // Anchor implements keep.Anchor.
@@ -16,7 +16,7 @@ type Anchor struct {
 }
 
 // Take implements keep.Anchor.
-func (a *Anchor) Take(ctx context.Context, l *client.Locker) error {
+func (a *Anchor) Take(ctx context.Context, l *locker.Locker) error {
 	fresh, err := l.Anchor(ctx)
 	if err != nil {
 		return err

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -21,7 +21,7 @@ const cutShortPause = 2 * time.Second
 
 // NoteCutShort returns the keep.Frontend.WatchWork of --exec and --stdio. It tells the cluster if the process of the
 // hold was killed, while other processes keep the lock. With anyEnd, it does so after an ordinary end too.
-func NoteCutShort(l *client.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func(context.Context) {
+func NoteCutShort(l *locker.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func(context.Context) {
 	return func(ctx context.Context) {
 		ended := exit.Await(ctx)
 		if !ended {
@@ -33,7 +33,7 @@ func NoteCutShort(l *client.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func
 				return
 			}
 			err = l.KeptFor(ctx, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))
-			if !errors.Is(err, client.ErrNoServer) {
+			if !errors.Is(err, locker.ErrNoServer) {
 				return
 			}
 		}

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/batch"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/warning"
 )
 
@@ -22,7 +22,7 @@ func TestWarningKeepsItsKindIfTheNoteOfACheckpointFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	locks, noServer := []string{"a"}, filepath.Join(t.TempDir(), "s")
-	l, err := client.Adopt(client.Options{Locks: locks, Hosts: []string{noServer}, KeepOnClose: true}, client.Grant{Locks: locks, Fence: 1})
+	l, err := locker.Adopt(locker.Options{Locks: locks, Hosts: []string{noServer}, KeepOnClose: true}, locker.Grant{Locks: locks, Fence: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestWarningKeepsItsKindIfTheNoteOfACheckpointFails(t *testing.T) {
 	cancel()
 	w := Warnings{writes: warningPart{warning.Caveat, "late writes"}}
 	passed := reports.passReport(ended, l, &w, batch.Report{})
-	if passed.Saved != 0 || w.kind() != client.WarningUnsaved {
+	if passed.Saved != 0 || w.kind() != locker.WarningUnsaved {
 		t.Errorf("got %+v and the kind %q; want another try of the note, and the kind unsaved", passed, w.kind())
 	}
 }

@@ -3,12 +3,12 @@ package work
 import (
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/docker"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
@@ -37,7 +37,7 @@ func (w *Will) Open() keep.Adoption {
 	w.PinConfig()
 	o := w.Options()
 	o.PID, o.HoldLimit, o.Once, o.Notice = w.PID, w.Limit, w.Once, w.Notice
-	grant := client.Grant{Locks: o.Locks, Fence: w.Fence, ID: w.Request, Since: w.Since, Slots: w.Slots, Takes: w.Takes}
+	grant := locker.Grant{Locks: o.Locks, Fence: w.Fence, ID: w.Request, Since: w.Since, Slots: w.Slots, Takes: w.Takes}
 	return keep.Adoption{Terms: w.Terms, Options: o, Grant: grant}
 }
 

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -83,7 +83,7 @@ func (j *Job) SeenWrites() fact.Writes {
 
 // NoteMounts tells the node of each file system that the job is seen to write, until ctx ends. Call it after
 // [Job.AwaitWrites] has found the first one.
-func (j *Job) NoteMounts(ctx context.Context, l *client.Locker) {
+func (j *Job) NoteMounts(ctx context.Context, l *locker.Locker) {
 	news := make(chan struct{}, 1)
 	j.seenWrites.news.Store(&news)
 	defer j.seenWrites.news.Store(nil)
@@ -109,16 +109,16 @@ type Warnings struct {
 type warningPart struct{ kind, text string }
 
 // NoteRisk shows in lockctl why that writes to the mount may arrive after the lock has moved.
-func (w *Warnings) NoteRisk(ctx context.Context, l *client.Locker, mount string) {
+func (w *Warnings) NoteRisk(ctx context.Context, l *locker.Locker, mount string) {
 	w.noteWrites(ctx, l, fact.Writes{Kind: fact.WritesRisked, Path: mount}, explain.LateWrites(mount))
 }
 
 // NoteFiles tells the node which file systems it must sync if the job is killed. It is for a job without that risk.
-func (w *Warnings) NoteFiles(ctx context.Context, l *client.Locker, writes fact.Writes) {
+func (w *Warnings) NoteFiles(ctx context.Context, l *locker.Locker, writes fact.Writes) {
 	w.noteWrites(ctx, l, writes, fact.FilesText(writes))
 }
 
-func (w *Warnings) noteWrites(ctx context.Context, l *client.Locker, writes fact.Writes, caveat string) {
+func (w *Warnings) noteWrites(ctx context.Context, l *locker.Locker, writes fact.Writes, caveat string) {
 	insist(ctx, func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -131,14 +131,14 @@ func (w *Warnings) noteWrites(ctx context.Context, l *client.Locker, writes fact
 func insist(ctx context.Context, send func() error) {
 	for ctx.Err() == nil {
 		err := send()
-		if !worthRetrying(err) || errors.Is(err, client.ErrRefused) {
+		if !worthRetrying(err) || errors.Is(err, locker.ErrRefused) {
 			return
 		}
 		_ = ctxtime.Sleep(ctx, reportInterval) // the loop's condition looks at ctx
 	}
 }
 
-func (w *Warnings) setRunner(ctx context.Context, l *client.Locker, to warningPart) error {
+func (w *Warnings) setRunner(ctx context.Context, l *locker.Locker, to warningPart) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.runner = to
@@ -146,8 +146,8 @@ func (w *Warnings) setRunner(ctx context.Context, l *client.Locker, to warningPa
 }
 
 // kind needs w.mu, like text.
-func (w *Warnings) kind() client.WarningKind {
-	return client.WarningKind(cmp.Or(w.runner.kind, w.writes.kind))
+func (w *Warnings) kind() locker.WarningKind {
+	return locker.WarningKind(cmp.Or(w.runner.kind, w.writes.kind))
 }
 
 func (w *Warnings) text() string { return strings.Trim(w.runner.text+"; "+w.writes.text, "; ") }

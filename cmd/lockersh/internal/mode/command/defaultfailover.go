@@ -6,10 +6,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 )
 
@@ -59,7 +59,7 @@ func (s commandCall) askSiteFailover(signals <-chan os.Signal) (d time.Duration,
 		return 0, exitcode.Signalled(sig.(syscall.Signal))
 	case <-answered:
 	}
-	if errors.Is(err, client.ErrTimeout) {
+	if errors.Is(err, locker.ErrTimeout) {
 		return 0, exitcode.Unanswered(err)
 	}
 	if limit > 0 {

@@ -3,7 +3,6 @@ package command
 import (
 	"fmt"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/cmd/internal/nothread"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
@@ -12,6 +11,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,14 +19,14 @@ import (
 // This file has the messages that the user sees while the command runs, such as for a lost lock or a pause.
 
 // lossText describes a loss. A guest whose parent is a job has no reservation that could be named.
-func lossText(loss client.Loss) string {
+func lossText(loss locker.Loss) string {
 	if loss.GivesWay() {
 		return "giving way, because " + givingWayTo(loss)
 	}
-	if loss.Cause == client.CauseUnreserved && loss.By == "" {
+	if loss.Cause == locker.CauseUnreserved && loss.By == "" {
 		return "the job that this command belongs to has ended"
 	}
-	if loss.Cause == client.CauseUnknown {
+	if loss.Cause == locker.CauseUnknown {
 		return loss.Cause + " to the cluster, as after a restore or a long time without contact"
 	}
 	return fmt.Sprint(loss)
@@ -43,12 +43,12 @@ var remedies = map[handoff.Kind]string{
 }
 
 // tellOfJob prints the holder's news of a job that runs below a shepherd. names is from query.HeldNames.
-func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
+func tellOfJob(t holder.Tell, names string, l *locker.Locker, j *work.Job) {
 	say := func(format string, args ...any) { fmt.Fprintf(outlet.Stderr(), "lockersh: "+format+"\n", args...) }
 	const unrenewed = "because the lease of %s was almost over; no server had renewed it in time, or lockersh had been stopped"
 	switch t.News {
 	case holder.LockLost:
-		say("lost the lock %s: %v; ending the command", names, lossText(client.Loss(t.Loss)))
+		say("lost the lock %s: %v; ending the command", names, lossText(locker.Loss(t.Loss)))
 	case holder.LeaseKilled:
 		say("the command was killed, "+unrenewed, names)
 	case holder.LeaseOver:
@@ -94,7 +94,7 @@ func tellOfJob(t holder.Tell, names string, l *client.Locker, j *work.Job) {
 }
 
 // containerAdvice says what to do about containers that keep the lock.
-func containerAdvice(c holder.Containers, l *client.Locker) string {
+func containerAdvice(c holder.Containers, l *locker.Locker) string {
 	trouble := transport.Printable(c.Trouble)
 	switch {
 	case c.Outside && trouble != "":
@@ -146,11 +146,11 @@ func (s commandCall) reportPause(j *work.Job, paused bool) {
 }
 
 // breakNowCommand returns the command that frees this job's lock without evidence of its end.
-func breakNowCommand(l *client.Locker) string {
+func breakNowCommand(l *locker.Locker) string {
 	return explain.BreakNowCommand(l.Fence(), transport.ToUTF8(l.LockName()))
 }
 
 // breakCommand returns the command that ends this job, and no other.
-func breakCommand(l *client.Locker) string {
+func breakCommand(l *locker.Locker) string {
 	return explain.BreakCommand(l.Fence(), transport.ToUTF8(l.LockName()))
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
@@ -13,14 +12,15 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // This file saves a job with --checkpoint when a higher priority or a drain takes its lock, and prepares its restore.
 
 // givingWayTo says for whom a job gives way.
-func givingWayTo(why client.Loss) string {
-	if why.Cause == client.CauseDrained {
+func givingWayTo(why locker.Loss) string {
+	if why.Cause == locker.CauseDrained {
 		return transport.Printable(why.By) + " has drained this host"
 	}
 	return transport.Printable(why.By) + " has a higher priority"
@@ -29,8 +29,8 @@ func givingWayTo(why client.Loss) string {
 // saveToGiveWay makes the job end with a checkpoint when it has to give way. Other jobs end as after a loss.
 func (a *attempt) saveToGiveWay() {
 	if a.batch.restores() {
-		a.giveWay = make(chan client.Loss, 1)
-		a.Request.Hooks.GiveWay = func(why client.Loss) { call.Offer(a.giveWay, why) }
+		a.giveWay = make(chan locker.Loss, 1)
+		a.Request.Hooks.GiveWay = func(why locker.Loss) { call.Offer(a.giveWay, why) }
 	}
 }
 
@@ -68,7 +68,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 		case holder.Staying:
 			a.Notice("the command keeps the lock %s and runs on, because it could not be saved", a.ShownNames())
 		case holder.GivingWay:
-			a.Notice("giving way on the lock %s, because %s; saving the command", a.ShownNames(), givingWayTo(client.Loss(t.Loss)))
+			a.Notice("giving way on the lock %s, because %s; saving the command", a.ShownNames(), givingWayTo(locker.Loss(t.Loss)))
 		default:
 			tell(t)
 		}

@@ -7,17 +7,17 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 )
 
 // This file runs the command of --reentrant if an outer job already holds the lock.
 
 // Borrow runs the command under the share g of an outer hold.
-func Borrow(s *call.Call, g client.Grant) (code int, err error) {
+func Borrow(s *call.Call, g locker.Grant) (code int, err error) {
 	err = call.WriteFence(s.Opt.FenceFD, s.CommonFence)
 	if err != nil {
 		return exitcode.Internal, err

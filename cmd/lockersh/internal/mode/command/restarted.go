@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/heir"
@@ -23,6 +22,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -96,7 +96,7 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration, success holder
 	terms.Success = success
 	w := &heir.Will{Will: work.Will{
 		Ref:   holdref.Ref{User: transport.ToUTF8(jsonname.Decode(h.Owner)), Hosts: []string{transport.ToUTF8(socket)}, Fence: h.Fence},
-		Terms: terms, PID: j.PID(), Since: client.Clock(), Limit: client.NoLimit, Notice: holder.Notice(terms.Grace),
+		Terms: terms, PID: j.PID(), Since: locker.Clock(), Limit: locker.NoLimit, Notice: holder.Notice(terms.Grace),
 	}}
 	for _, name := range h.Locks {
 		w.Locks = append(w.Locks, transport.ToUTF8(jsonname.Decode(name)))
@@ -105,7 +105,7 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration, success holder
 	w.Writes.Path = cmp.Or(jsonname.Decode(h.WritesTo), earlier.PinPath()) // a pin by writes lasts as long as the job
 	adoption := w.Open()                                                   // this ignores the files of this host, which may name another cluster
 	bequeath := func() { j.Bequeath(w.Encode()) }
-	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *client.Locker) keep.Frontend {
+	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *locker.Locker) keep.Frontend {
 		front := jobFrontend(l, j, &heir.LostHook{}, jobfiles.Set{})
 		front.Signals, front.Deliver = notifyCancels(), w.StartCourier
 		return front

@@ -13,13 +13,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/heir"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/threads"
@@ -88,7 +88,7 @@ func Hold(s *call.Call) (code int, err error) {
 
 // executeUnder executes the command in this process, which holds the lock. It returns only if the
 // command cannot be executed. The caller must then release the lock.
-func executeUnder(l *client.Locker, s *call.Call, signals chan os.Signal, keeper *os.File, pipe *job.WorkPipe, id, mount string) (code int, err error) {
+func executeUnder(l *locker.Locker, s *call.Call, signals chan os.Signal, keeper *os.File, pipe *job.WorkPipe, id, mount string) (code int, err error) {
 	if err := call.WriteFence(s.Opt.FenceFD, s.JobFence(l.Fence())); err != nil {
 		return exitcode.Internal, err
 	}
@@ -128,8 +128,8 @@ func dismissKeeper(pid int) {
 }
 
 // takeLock takes the lock for a process that already exists. A signal ends the wait.
-func takeLock(s *call.Call, signals <-chan os.Signal) (l *client.Locker, code int, err error) {
-	if l, err = client.New(s.Request); err != nil {
+func takeLock(s *call.Call, signals <-chan os.Signal) (l *locker.Locker, code int, err error) {
+	if l, err = locker.New(s.Request); err != nil {
 		return nil, exitcode.Usage, exitcode.Misuse{Err: err}
 	}
 	code, err = s.AwaitLock(l, call.WaitTerms{Signals: signals})
@@ -156,7 +156,7 @@ func readKeeperPID(keeper *os.File) (int, error) {
 // when the keeper releases it, or when the keeper and the command have both ended. handOver returns
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
-func handOver(keeper *os.File, s *call.Call, l *client.Locker, id string, anchor *os.File, hasPipe bool) error {
+func handOver(keeper *os.File, s *call.Call, l *locker.Locker, id string, anchor *os.File, hasPipe bool) error {
 	w := heir.Describe(s, l, os.Getpid())
 	w.ID, w.Named, w.HasPipe = id, s.IsNamed(), hasPipe
 	if err := job.Send(keeper, w.Encode(), anchor); err != nil {

@@ -12,11 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/shtest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -48,7 +48,7 @@ func TestRepeatedForEndsEarlyOnlyOnAnotherHost(t *testing.T) {
 				case transport.VerbFeatures:
 					return transport.AppendFeatures(nil)
 				case transport.VerbWhy:
-					why := fmt.Appendf(nil, `{"holds":1,"holders":[{"locks":["x"],"owner":%q,"pid":%d,"fence":7}]}`, client.DefaultUser(os.Getpid()), os.Getpid())
+					why := fmt.Appendf(nil, `{"holds":1,"holders":[{"locks":["x"],"owner":%q,"pid":%d,"fence":7}]}`, locker.DefaultUser(os.Getpid()), os.Getpid())
 					return append(transport.AppendWhy(nil, why), '\n')
 				case transport.VerbLock:
 					locks.Add(1)
@@ -97,7 +97,7 @@ func TestTryForAProcessUndoesOnlyItsOwnGrantAtItsDeadline(t *testing.T) {
 				case transport.VerbWhy:
 					return append(transport.AppendWhy(nil, []byte("{}")), '\n')
 				case transport.VerbHolds:
-					hold := fmt.Appendf(nil, `{"locks":["x"],"owner":%q,"pid":%d,"fence":7}`, client.DefaultUser(os.Getpid()), os.Getpid())
+					hold := fmt.Appendf(nil, `{"locks":["x"],"owner":%q,"pid":%d,"fence":7}`, locker.DefaultUser(os.Getpid()), os.Getpid())
 					return append(transport.AppendHold(nil, hold), '\n')
 				case transport.VerbUnlock:
 					held.Store(false)
@@ -121,7 +121,7 @@ func TestTryWaitsForTheNodeOnlyUntilItsDeadline(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, ask := range map[string]func(context.Context) error{
-		"is down": func(context.Context) error { return fmt.Errorf("%w, and %w", client.ErrNodeDown, client.ErrElsewhere) },
+		"is down": func(context.Context) error { return fmt.Errorf("%w, and %w", locker.ErrNodeDown, locker.ErrElsewhere) },
 		"hangs": func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()

@@ -8,12 +8,11 @@ import (
 	"os"
 	"slices"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
-	"github.com/lockerd/lockerd/internal/conn/lockers"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/rules/request"
@@ -24,7 +23,7 @@ import (
 // This file has --release, which ends a hold that --for has taken.
 
 // checkWholeRelease returns an error if --take names another amount than the hold has.
-func (s *processCall) checkWholeRelease(h client.HoldInfo) error {
+func (s *processCall) checkWholeRelease(h locker.HoldInfo) error {
 	for _, name := range h.Locks {
 		named := cmp.Or(s.Request.Amounts[name].Take, s.Request.Take)
 		held := len(request.NumbersOf(h.Numbers, h.Takes, h.Locks, name))
@@ -40,14 +39,14 @@ func (s *processCall) checkWholeRelease(h client.HoldInfo) error {
 
 // neighboursOfProcess is call.Call.ExpectNeighbours for --release, which need not repeat the terms of the hold.
 func (s *processCall) neighboursOfProcess() *netfs.Neighbours {
-	l, err := client.New(s.Request)
+	l, err := locker.New(s.Request)
 	if err != nil {
 		return nil // the release reports it
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), query.ExplainTime)
 	defer cancel()
 	holds, err := query.Holders(ctx, l, s.Request.Locks)
-	isPart := func(h client.HoldInfo) bool { return h.Mode != "exclusive" }
+	isPart := func(h locker.HoldInfo) bool { return h.Mode != "exclusive" }
 	isChoice := len(s.Request.Locks) > 1 && !s.Request.All
 	if err != nil || isChoice || slices.ContainsFunc(holds, isPart) {
 		return new(netfs.Neighbours)
@@ -78,11 +77,11 @@ func (s *processCall) flushForProcess() error {
 // releaseForProcess carries out --release. It never releases a lock that the command line does not
 // name, or one that a parallel subshell uses.
 func releaseForProcess(s *processCall, p pidprobe.Process) (code int, err error) {
-	l, err := client.New(s.Request)
+	l, err := locker.New(s.Request)
 	if err != nil {
 		return exitcode.Usage, exitcode.Misuse{Err: err}
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), call.ReleaseTime, fmt.Errorf("%w has answered within %v", client.ErrNoServer, call.ReleaseTime))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), call.ReleaseTime, fmt.Errorf("%w has answered within %v", locker.ErrNoServer, call.ReleaseTime))
 	defer cancel()
 	table, err := l.HostTable(ctx)
 	if err != nil {
@@ -114,7 +113,7 @@ func releaseForProcess(s *processCall, p pidprobe.Process) (code int, err error)
 		switch err := s.relinquish(ctx, h.HoldInfo, requestID(p, asked)); {
 		case err == nil:
 			missing = query.Without(missing, h.Locks)
-		case !errors.Is(err, client.ErrLost):
+		case !errors.Is(err, locker.ErrLost):
 			return exitcode.Of(err), err
 		}
 	}
@@ -156,14 +155,14 @@ func (s *processCall) releasable(all []shellHold, p pidprobe.Process) []shellHol
 }
 
 // relinquish releases the holds that the owner and process of h have on its locks.
-func (s *processCall) relinquish(ctx context.Context, h client.HoldInfo, id [16]byte) error {
+func (s *processCall) relinquish(ctx context.Context, h locker.HoldInfo, id [16]byte) error {
 	o := s.Request
 	o.User, o.PID, o.Locks, o.Amounts, o.Request = h.Owner, int(h.PID), h.Locks, nil, id
 	holder, err := pidprobe.Lookup(h.PID) // it may be this process: see releasable
 	if err == nil {
-		lockers.SetSecret(&o, secretOf(holder))
+		o.Secret = secretOf(holder)
 	}
-	l, err := client.New(o)
+	l, err := locker.New(o)
 	if err != nil {
 		return err
 	}
@@ -175,5 +174,5 @@ func (s *processCall) relinquish(ctx context.Context, h client.HoldInfo, id [16]
 	if status == 0 && s.flushFailed {
 		status = jobfiles.ExitFiles
 	}
-	return lockers.RelinquishWith(ctx, l, status)
+	return l.RelinquishWith(ctx, status)
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/birth"
 	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -34,8 +34,8 @@ func (l lineage) has(pid int32) bool {
 // owner returns the name under which the caller takes locks. It is the usual HOST_PID_USER, with
 // +PID.START after HOST for each subshell. Access rules still find the user in such a name.
 func (l lineage) owner() string {
-	host := client.FQDN()
-	rest := strings.TrimPrefix(client.DefaultUser(int(l[0].PID)), host)
+	host := locker.FQDN()
+	rest := strings.TrimPrefix(locker.DefaultUser(int(l[0].PID)), host)
 	for _, p := range l[1:] {
 		host += ident.SubshellMark(p.PID, p.Start)
 	}
@@ -46,12 +46,12 @@ func (l lineage) owner() string {
 // the process pid on this host.
 func parseLineage(owner string, pid int32) lineage {
 	l := lineage{{PID: pid}}
-	marks, _, _ := strings.Cut(strings.TrimPrefix(owner, client.FQDN()), "_")
+	marks, _, _ := strings.Cut(strings.TrimPrefix(owner, locker.FQDN()), "_")
 	for _, p := range ident.Subshells(marks) {
 		l = append(l, pidprobe.Process{PID: p.PID, Start: p.Start})
 	}
 	// If USER is not set, IPC::Locker leaves the user out.
-	if owner != l.owner() && owner != fmt.Sprintf("%s_%d_", client.FQDN(), pid) {
+	if owner != l.owner() && owner != fmt.Sprintf("%s_%d_", locker.FQDN(), pid) {
 		return nil
 	}
 	return l
@@ -59,13 +59,13 @@ func parseLineage(owner string, pid int32) lineage {
 
 // shellHold is a hold of this user on this host.
 type shellHold struct {
-	client.HoldInfo
+	locker.HoldInfo
 	shell int32 // the process or subshell to which the hold belongs now
 }
 
 // shellHolds selects the holds of this user and host that have one of the locks. Containers with one host name
 // often have the same pids too, so the owner's name alone is not enough.
-func shellHolds(all []client.HoldInfo, locks []string) (holds []shellHold) {
+func shellHolds(all []locker.HoldInfo, locks []string) (holds []shellHold) {
 	here := pidprobe.Here()
 	for _, h := range all {
 		if h.Suspended != nil || len(query.Without(h.Locks, locks)) == len(h.Locks) {

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/shtest"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
@@ -81,9 +81,9 @@ func TestStatusZeroMeansTheLockIsHeld(t *testing.T) {
 }
 
 func FuzzLineage(f *testing.F) {
-	f.Add(strings.TrimPrefix(lineage{{PID: 7}, {PID: 8, Start: 9}}.owner(), client.FQDN()))
+	f.Add(strings.TrimPrefix(lineage{{PID: 7}, {PID: 8, Start: 9}}.owner(), locker.FQDN()))
 	f.Fuzz(func(t *testing.T, rest string) {
-		if l := parseLineage(client.FQDN()+rest, 7); l != nil && !strings.Contains(rest, "_7_") {
+		if l := parseLineage(locker.FQDN()+rest, 7); l != nil && !strings.Contains(rest, "_7_") {
 			t.Errorf("%q counts as an owner of process 7: %v", rest, l)
 		}
 	})

@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
 	"github.com/lockerd/lockerd/internal/conn/lineup"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // This file keeps the calls of a Node program in their order. A call that follows others for the same lock is "behind".
@@ -142,7 +142,7 @@ func (s stdioCall) awaitEarlierCalls() (code int, err error) {
 			s.noteCallersEnd()
 			return exitcode.Cancelled, exitcode.ErrInputEnded
 		case <-probe.done:
-			if errors.Is(probe.err, client.ErrNoServer) {
+			if errors.Is(probe.err, locker.ErrNoServer) {
 				return exitcode.Of(probe.err), probe.err
 			}
 			outages.leave(probe)
@@ -177,7 +177,7 @@ type probe struct {
 }
 
 // join returns a probe that begins later, so its failure is one that the call would have met itself.
-func (w *outageWatch) join(o *client.Options) *probe {
+func (w *outageWatch) join(o *locker.Options) *probe {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	terms := retryTerms{o.Try, o.ConnectTries, o.ConnectDelay, o.ConnectPatience}
@@ -190,7 +190,7 @@ func (w *outageWatch) join(o *client.Options) *probe {
 }
 
 // schedule adds a probe. The caller holds w.mu.
-func (w *outageWatch) schedule(terms retryTerms, o client.Options) *probe {
+func (w *outageWatch) schedule(terms retryTerms, o locker.Options) *probe {
 	p := &probe{terms: terms, done: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	start := time.AfterFunc(turnPatience, func() {
@@ -198,7 +198,7 @@ func (w *outageWatch) schedule(terms retryTerms, o client.Options) *probe {
 		w.mu.Lock()
 		w.forget(p)
 		w.mu.Unlock()
-		l, err := client.New(o)
+		l, err := locker.New(o)
 		if err == nil { // otherwise the call reports that when its turn comes
 			_, p.err = l.Owner(ctx)
 		}
@@ -232,16 +232,16 @@ func (w *outageWatch) leave(p *probe) {
 
 // missTurn ends a call whose time is over before its turn. It reports a busy lock only if a server answers.
 func (s stdioCall) missTurn() (code int, err error) {
-	l, err := client.New(s.Request)
+	l, err := locker.New(s.Request)
 	if err != nil {
 		return exitcode.Usage, exitcode.Misuse{Err: err}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), call.FailureReportTime)
 	defer cancel()
 	_, err = l.Owner(ctx)
-	if err != nil && !errors.Is(err, client.ErrRefused) {
-		return exitcode.TempFail, exitcode.Unanswered(client.ErrTimeout)
+	if err != nil && !errors.Is(err, locker.ErrRefused) {
+		return exitcode.TempFail, exitcode.Unanswered(locker.ErrTimeout)
 	}
 	_ = l.ReportFailure(ctx, exitcode.TempFail, "its time limit has ended the wait") // the caller gets the error itself
-	return s.Opt.BusyStatus, exitcode.Busy{Err: fmt.Errorf("%w: earlier calls of this program for the same lock are still on their way", client.ErrTimeout)}
+	return s.Opt.BusyStatus, exitcode.Busy{Err: fmt.Errorf("%w: earlier calls of this program for the same lock are still on their way", locker.ErrTimeout)}
 }

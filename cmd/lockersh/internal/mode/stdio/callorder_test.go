@@ -3,7 +3,7 @@ package stdio
 import (
 	"testing"
 
-	"github.com/lockerd/lockerd/client"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 func TestWaitingCallsShareOneProbe(t *testing.T) {
@@ -11,7 +11,7 @@ func TestWaitingCallsShareOneProbe(t *testing.T) {
 	var joined []*probe
 	probes := make(map[*probe]bool)
 	for i := range 1000 {
-		p := w.join(&client.Options{Try: i%2 == 0})
+		p := w.join(&locker.Options{Try: i%2 == 0})
 		joined, probes[p] = append(joined, p), true
 	}
 	for _, p := range joined {

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/family"
 )
 
@@ -38,11 +38,11 @@ type callerAnchor struct {
 }
 
 // Take implements keep.Anchor.
-func (a *callerAnchor) Take(ctx context.Context, l *client.Locker) error {
+func (a *callerAnchor) Take(ctx context.Context, l *locker.Locker) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.givenUp {
-		return client.ErrElsewhere
+		return locker.ErrElsewhere
 	}
 	return a.Anchor.Take(ctx, l)
 }
@@ -55,7 +55,7 @@ func (a *callerAnchor) giveUp() {
 }
 
 // leavesHoldToNode is called at the end of the input. granted is the moment at which the caller was told of its lock.
-func (c *session) leavesHoldToNode(l *client.Locker, granted family.Moment) bool {
+func (c *session) leavesHoldToNode(l *locker.Locker, granted family.Moment) bool {
 	if c.in.hasLastLine() || !c.caller.mayHaveChildren(granted) {
 		return false
 	}
@@ -75,7 +75,7 @@ func (c *session) leavesHoldToNode(l *client.Locker, granted family.Moment) bool
 }
 
 // awaitEnd returns when the cluster has ended the hold.
-func awaitEnd(l *client.Locker) {
+func awaitEnd(l *locker.Locker) {
 	<-l.Lost()
 	if over := l.Ending(); over != nil {
 		<-over

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/conn/seek"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 // This file has the helper's pool of workers that open anchors. An anchor is a connection that keeps a hold alive at this host's node.
@@ -20,7 +20,7 @@ const maxAnchorWorkers = 16
 type anchorDesk struct {
 	jobs        chan func()
 	workers     chan struct{} // has a value for each worker
-	noNodeUntil atomic.Int64  // on client.Clock: until then, no call asks again whether this host has a node
+	noNodeUntil atomic.Int64  // on locker.Clock: until then, no call asks again whether this host has a node
 }
 
 func newAnchorDesk() *anchorDesk {
@@ -50,7 +50,7 @@ func (d *anchorDesk) run(ctx context.Context, job func() error) error {
 	return <-result
 }
 
-func (d *anchorDesk) knowsNoNode() bool { return int64(client.Clock()) < d.noNodeUntil.Load() }
+func (d *anchorDesk) knowsNoNode() bool { return int64(locker.Clock()) < d.noNodeUntil.Load() }
 
 // A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the node
 // sees all the work by itself. The anchor only lets the last status reach the cluster before
@@ -62,18 +62,18 @@ type helperAnchor struct {
 }
 
 // Take implements keep.Anchor.
-func (a *helperAnchor) Take(ctx context.Context, l *client.Locker) error {
+func (a *helperAnchor) Take(ctx context.Context, l *locker.Locker) error {
 	if !a.named || a.desk.knowsNoNode() {
-		return client.ErrElsewhere
+		return locker.ErrElsewhere
 	}
 	return a.desk.run(ctx, func() error {
 		if a.desk.knowsNoNode() { // an earlier job may have learnt it meanwhile
-			return client.ErrElsewhere
+			return locker.ErrElsewhere
 		}
 		err := a.Anchor.Take(ctx, l)
-		nodeIsAway := errors.Is(err, client.ErrNodeDown) || errors.Is(err, seek.ErrWatcherAway)
-		if errors.Is(err, client.ErrElsewhere) && !nodeIsAway {
-			a.desk.noNodeUntil.Store(int64(client.Clock() + freshTime))
+		nodeIsAway := errors.Is(err, locker.ErrNodeDown) || errors.Is(err, seek.ErrWatcherAway)
+		if errors.Is(err, locker.ErrElsewhere) && !nodeIsAway {
+			a.desk.noNodeUntil.Store(int64(locker.Clock() + freshTime))
 		}
 		return err
 	})

@@ -13,11 +13,11 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/internal/holding/keep"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/family"
 )
 
@@ -39,7 +39,7 @@ type requestIDs struct {
 	announced []tie.Key // the latest is last
 }
 
-// choose is lockers.ChooseID for the call with this number.
+// choose is locker.ChooseID for the call with this number.
 func (r *requestIDs) choose(key []byte, number uint64) [16]byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,8 +119,8 @@ func (s stdioCall) adopt(o orphan) {
 func (s stdioCall) keepOrphan(h nested.Hold) error {
 	c := s.session
 	s.SetHooks()
-	s.Request.User, s.Request.HoldLimit = h.Owner, client.NoLimit // only the cluster knows when the limit began
-	l, err := client.Adopt(s.Request, client.Grant{Locks: s.Request.Locks, Fence: h.Fence, ID: h.ID})
+	s.Request.User, s.Request.HoldLimit = h.Owner, locker.NoLimit // only the cluster knows when the limit began
+	l, err := locker.Adopt(s.Request, locker.Grant{Locks: s.Request.Locks, Fence: h.Fence, ID: h.ID})
 	if err != nil {
 		return err
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
@@ -20,7 +20,7 @@ const callerInterval = time.Minute
 func awaitSettlement(caller int, streams reexec.Streams) {
 	outlet.FlushMessages()
 	streams.Close()
-	settleFor(func() bool { return callerRuns(caller) }, client.Settle)
+	settleFor(func() bool { return callerRuns(caller) }, locker.Settle)
 }
 
 // settleFor tries without a limit while the caller runs, because only our release ends its hold. Afterwards

@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -60,7 +60,7 @@ func emitError(err error) {
 }
 
 // granted describes a grant. The ticket is that of --guests, and hold is the token for insideVariable.
-func (s stdioCall) granted(g client.Grant, ticket, hold string) event {
+func (s stdioCall) granted(g locker.Grant, ticket, hold string) event {
 	e := event{Event: "granted", Fence: s.JobFence(g.Fence), Slots: append([]uint32{}, g.Slots...), Pools: map[string][]uint32{}}
 	e.Hold, e.Outer = hold, s.Lender
 	for _, name := range g.Locks {
@@ -81,19 +81,19 @@ func denialCause(err error) string {
 	switch {
 	case errors.As(err, new(exitcode.Busy)):
 		return "busy"
-	case errors.Is(err, client.ErrSkipped):
+	case errors.Is(err, locker.ErrSkipped):
 		return "skipped"
-	case errors.As(err, new(*client.RunFailedError)):
+	case errors.As(err, new(*locker.RunFailedError)):
 		return "run-failed"
-	case errors.Is(err, client.ErrReplaced):
+	case errors.Is(err, locker.ErrReplaced):
 		return "replaced"
-	case errors.Is(err, client.ErrCancelled), errors.Is(err, exitcode.ErrInputEnded), errors.As(err, new(exitcode.Signalled)):
+	case errors.Is(err, locker.ErrCancelled), errors.Is(err, exitcode.ErrInputEnded), errors.As(err, new(exitcode.Signalled)):
 		return "cancelled"
-	case errors.Is(err, client.ErrDeadlock):
+	case errors.Is(err, locker.ErrDeadlock):
 		return "deadlock"
-	case errors.Is(err, client.ErrStale):
+	case errors.Is(err, locker.ErrStale):
 		return "stale"
-	case errors.Is(err, client.ErrNoServer), errors.Is(err, client.ErrTimeout):
+	case errors.Is(err, locker.ErrNoServer), errors.Is(err, locker.ErrTimeout):
 		return "unavailable"
 	}
 	return "failed"

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -20,7 +20,7 @@ const insideVariable = "LOCKER_INSIDE"
 
 // watchEnclosing tells the caller if its request cannot be granted before an enclosing hold has ended. Only
 // the program knows whether the outer work waits for this call, so the cluster is not told of these holds.
-func (s stdioCall) watchEnclosing(ctx context.Context, l *client.Locker, inLine <-chan int) {
+func (s stdioCall) watchEnclosing(ctx context.Context, l *locker.Locker, inLine <-chan int) {
 	select {
 	case <-inLine:
 	case <-ctx.Done():
@@ -41,7 +41,7 @@ func (s stdioCall) watchEnclosing(ctx context.Context, l *client.Locker, inLine 
 }
 
 // enclosingBlocker returns an enclosing hold of a lock, and reports whether such holds leave too little of it for the request.
-func (s stdioCall) enclosingBlocker(ctx context.Context, l *client.Locker, name string) (h nested.Hold, blocks bool) {
+func (s stdioCall) enclosingBlocker(ctx context.Context, l *locker.Locker, name string) (h nested.Hold, blocks bool) {
 	holds, _ := query.Holders(ctx, l, []string{name}) // the wait reports errors
 	slots := 0
 	for _, o := range holds {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -29,7 +29,7 @@ func (s *stdioCall) makeTry() {
 }
 
 // callerRequest returns the options for the Locker of --stdio.
-func (s stdioCall) callerRequest(inLine chan<- int) client.Options {
+func (s stdioCall) callerRequest(inLine chan<- int) locker.Options {
 	o := s.Request
 	place := o.Hooks.Place
 	o.Hooks.Place = func(n int) {
@@ -49,11 +49,11 @@ func (s stdioCall) callerRequest(inLine chan<- int) client.Options {
 }
 
 // lock is l.Lock, with the limit of a timed try.
-func (s stdioCall) lock(ctx context.Context, l *client.Locker) error {
+func (s stdioCall) lock(ctx context.Context, l *locker.Locker) error {
 	if s.try == nil {
 		return l.Lock(ctx)
 	}
-	ctx, stop := context.WithTimeoutCause(ctx, s.Request.WaitLimit, client.ErrTimeout)
+	ctx, stop := context.WithTimeoutCause(ctx, s.Request.WaitLimit, locker.ErrTimeout)
 	defer stop()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -61,7 +61,7 @@ func (s stdioCall) lock(ctx context.Context, l *client.Locker) error {
 		_ = ctxtime.Sleep(ctx, s.try.limit) // the select looks at ctx
 		select {
 		case <-s.try.busy:
-			cancel(client.ErrTimeout)
+			cancel(locker.ErrTimeout)
 		case <-ctx.Done():
 		}
 	}()

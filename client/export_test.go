@@ -1,6 +1,0 @@
-package client
-
-import "context"
-
-// AwaitSettled is Settle for one Locker. Other tests leave releases behind whose servers are gone.
-func (l *Locker) AwaitSettled(ctx context.Context) error { return l.unsettled.wait(ctx) }
