@@ -21,8 +21,6 @@ type operatorHistory struct {
 	dropped     map[*fateTask]time.Time
 	unscheduled map[*fateJob]bool // the runs of --once that no longer count
 	dismissals  []dismissal
-
-	onceResultsSince time.Time // the cluster has had schema.FormatOnceResults since then; zero before
 }
 
 func newOperatorHistory() operatorHistory {
@@ -52,10 +50,6 @@ func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) 
 		case schema.Dismiss:
 			f.dismissals = append(f.dismissals, dismissal{c, time.Now()})
 			clear(f.judgedCalls) // the monitor asks about all jobs again
-		case schema.UseFormat:
-			if c.Format >= schema.FormatOnceResults && f.onceResultsSince.IsZero() {
-				f.onceResultsSince = time.Now()
-			}
 		case schema.DropSchedules:
 			f.noteUnscheduled(c, result.Locks)
 		}

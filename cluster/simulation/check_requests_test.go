@@ -83,19 +83,13 @@ func (j *fateJob) isSameOnceJob(r *fateJob) bool {
 	return bothNamed || areAlike
 }
 
-// hasNewOnceRules is false if the call may have had its answer in the format of the last release.
-func (j *fateJob) hasNewOnceRules() bool {
-	since := j.host.onceResultsSince
-	return !since.IsZero() && j.task.asked.After(since)
-}
-
-// mayBeSkippedBy is true for any job that shares the schedule if its run may have ended before the upgrade.
+// mayBeSkippedBy reports whether a run of r does the work of the call.
 func (j *fateJob) mayBeSkippedBy(r *fateJob) bool {
-	return j.sharesScheduleWith(r) && (j.isSameOnceJob(r) || !r.hasNewOnceRules())
+	return j.sharesScheduleWith(r) && j.isSameOnceJob(r)
 }
 
 // awaitsResult reports whether a skip must tell the call how the run has ended.
-func (j *fateJob) awaitsResult() bool { return !j.request.Try && j.hasNewOnceRules() }
+func (j *fateJob) awaitsResult() bool { return !j.request.Try }
 
 // hasTimedOutBehindItsRun is true only if the table has seen the call give up while the run of its job held the lock.
 func (j *fateJob) hasTimedOutBehindItsRun() bool {

@@ -223,12 +223,6 @@ func (j *fateJob) provesEnoughFor(failed *fateJob) bool {
 	return j.releases || !mayBeOtherProcess
 }
 
-// mayCloseInReleasedFormat has the rule of format 15: without a name, any run without a status closes a call that never ran.
-func (j *fateJob) mayCloseInReleasedFormat(failed *fateJob) bool {
-	isBare := j.jobName() == "" && !j.request.Job.Reports && j.lastHold().job != nil
-	return j.host.upgradeAt > 0 && isBare && failed.began.IsZero()
-}
-
 // resultLocks returns the locks for which a success of the call counts: all that it has asked for or got, and those
 // that its parent would have taken instead.
 func (j *fateJob) resultLocks() []string {
@@ -335,7 +329,7 @@ func (f *fates) judgeResults(n *judgedJob, all api.Jobs) {
 		isOpen := !j.hasDoneItsWork() && !j.isUnwanted() && j.failsUnder(n.lock)
 		mayRedo := func(r *fateJob) bool {
 			may, _ := r.follows(j)
-			return may && (r.hasDoneItsWork() || r.mayCloseInReleasedFormat(j))
+			return may && r.hasDoneItsWork()
 		}
 		mustRedo := func(r *fateJob) bool {
 			_, must := r.follows(j)

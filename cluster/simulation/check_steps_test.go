@@ -50,7 +50,7 @@ func (f *fates) judgeOrphans(m *fsm.Machine, events []schema.Event) {
 	for i, e := range events {
 		h := f.holds[e.Fence]
 		endsJob := e.Kind == schema.EventEnding || e.Kind == schema.EventReleased
-		if h == nil || !endsJob || !slices.Contains(takingCauses, e.Cause) || m.Format() < formatOfSteps {
+		if h == nil || !endsJob || !slices.Contains(takingCauses, e.Cause) {
 			continue
 		}
 		for _, w := range m.Snapshot().Waits() {

@@ -118,9 +118,6 @@ func (pool *poolHistory) store(c schema.SetSlots) {
 	}
 }
 
-// formatOfSteps is the first format in which a drain spares the steps of running jobs.
-const formatOfSteps = 16
-
 // noteStops is called after each entry.
 func (f *fates) noteStops(m *fsm.Machine) {
 	pauses := m.Pauses()
@@ -131,7 +128,7 @@ func (f *fates) noteStops(m *fsm.Machine) {
 		if job := j.enclosingHold(); job.job != nil {
 			h := m.Hold(job.Fence)
 			runsBeside := h != nil && h.Suspended == nil && !h.IsReserved() && h.Process.Host == j.host.name
-			j.spared.add(runsBeside && m.Format() >= formatOfSteps)
+			j.spared.add(runsBeside)
 		}
 	}
 	for _, p := range pauses {

@@ -175,11 +175,9 @@ func (f *fates) startPlanned(plan plannedJob, tries int) {
 			parent, h = p, p.host
 		}
 	}
-	// In the format of the last release, the hold of a script has no secret, and a withdrawn renewal ends it.
-	awaitsUpgrade := kind.has("for") && f.upgradeAt > 0 && !f.reached["site upgrade"]
 	needsParent := kind.has("ticket") || kind.isInner()
 	switch {
-	case h.kernel != nil && needsParent == (parent != nil) && !awaitsUpgrade:
+	case h.kernel != nil && needsParent == (parent != nil):
 		f.newJob(kind, plan, h, parent).launch()
 	case tries > 1:
 		f.after(f.term/10, func() { f.startPlanned(plan, tries-1) })
