@@ -64,6 +64,8 @@ type Problem struct {
 	Do       string `json:"do"`   // what to do about it
 
 	Share *Share `json:"share,omitempty"` // only for viewers who may list all locks
+
+	Phrases *ProblemPhrases `json:"phrases,omitempty"` // only if Text or Do names a remedy
 }
 
 // ServerStatus is a server as another node sees it.

@@ -68,7 +68,7 @@ func (p *program) printDoubts(holds []api.Hold) {
 	var advice []string
 	for _, h := range holds {
 		if explain.Stuck(h) && len(advice) <= maxAdvice {
-			line := explain.Doubt(h)
+			line := explain.Doubt(h).String()
 			if !explain.Silent(h) {
 				line = plain(h.Lock) + ": " + line
 			}

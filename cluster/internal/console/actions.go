@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,15 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/transport"
+)
+
+// The labels of the buttons that advice names.
+const (
+	labelBreak    = "Break"
+	labelBreakNow = "Break now"
+	labelForget   = "Forget"
+	labelResume   = "Resume"
+	labelThaw     = "Thaw"
 )
 
 // action is a button that sends a request to the HTTP API. The node encodes the request's body.
@@ -43,10 +51,10 @@ func offer(allowed bool, a action, request any) *action {
 func (p *page) breakButton(h *schema.Hold) *action {
 	locks, fence := elide(strings.Join(h.Locks, " "), maxPhrase), fmt.Sprint(h.Fence)
 	about := url.Values{"of": {"break"}, "name": {h.Locks[0]}, "id": {fence}}
-	a, effect := action{Label: "Break", Path: "/v1/break?wait_ms=0", Subject: "hold " + fence}, "Its process may go on running."
+	a, effect := action{Label: labelBreak, Path: "/v1/break?wait_ms=0", Subject: "hold " + fence}, "Its process may go on running."
 	switch {
 	case h.Ending != nil, h.Stranded(), h.Notice == 0 && h.Suspended == nil && !h.IsReserved(): // a plain break would leave the holder its lock
-		a.Label, a.Path = "Break now", a.Path+"&now=1"
+		a.Label, a.Path = labelBreakNow, a.Path+"&now=1"
 	case h.Notice != 0:
 		effect = "The lock is free when its job has ended."
 		about.Set("told", h.Process.Host)
@@ -75,7 +83,7 @@ func (p *page) forgetButton(h api.Host, origins []schema.Origin) *action {
 	name := transport.FromUTF8(h.Name)
 	allowed := p.Rights.Operates && (p.Rights.Unbreakable == nil || p.Rights.MayOperate(p.locksAt(origins)...))
 	return offer(allowed, action{
-		Label: "Forget", Path: "/v1/forget", Subject: "host " + hostURL(name) + " " + h.Boot, Title: "Forget " + shortName(name),
+		Label: labelForget, Path: "/v1/forget", Subject: "host " + hostURL(name) + " " + h.Boot, Title: "Forget " + shortName(name),
 		Question: fmt.Sprintf("Is %s really down? Its holds (%d) end, and other jobs get the locks. A hold with --failover lasts until its job must have paused.", shortName(name), h.Holds),
 		Outcome:  outcomeURL(url.Values{"of": {"forget"}, "name": {name}, "boot": {h.Boot}}),
 	}, api.ForgetRequest{Host: h.Name, Boot: h.Boot})
@@ -84,7 +92,7 @@ func (p *page) forgetButton(h api.Host, origins []schema.Origin) *action {
 func (p *page) thawButton(o api.OrderInfo) *action {
 	id := strconv.FormatUint(o.ID, 10)
 	return offer(p.Rights.Thaws, action{
-		Label: "Thaw", Path: "/v1/orders/thaw", Subject: "order " + id, Title: "Thaw order " + id,
+		Label: labelThaw, Path: "/v1/orders/thaw", Subject: "order " + id, Title: "Thaw order " + id,
 		Question: fmt.Sprintf("End order %d (%s by %s)?", o.ID, shortName(o.Action), shortName(o.By)),
 		Outcome:  outcomeURL(url.Values{"of": {"thaw"}, "id": {id}}),
 	}, api.ThawRequest{ID: o.ID})
@@ -93,7 +101,7 @@ func (p *page) thawButton(o api.OrderInfo) *action {
 // resumeButton ends a grant stop or a drain. what names its object for people.
 func (p *page) resumeButton(v api.PauseRequest, what string) *action {
 	return offer(p.mayStop(v), action{
-		Label: "Resume", Path: "/v1/resume", Subject: stopSubject(v), Title: "Resume " + what,
+		Label: labelResume, Path: "/v1/resume", Subject: stopSubject(v), Title: "Resume " + what,
 		Question: "Resume grants for " + what + "?",
 		Done:     "Grants for " + what + " have resumed, unless another pause or drain on the first page holds them back.",
 	}, v)
@@ -149,50 +157,6 @@ func (p *page) dismissButton(j api.Job) *action {
 		Question: "Dismiss all open " + what + "? They stay in the history.", Done: "The " + what + " are dismissed.",
 	}, api.DismissRequest{Lock: j.Lock})
 }
-
-// shellArgument matches the last argument of a command, as explain.Argument writes it.
-const shellArgument = `(?:-- )?(?:\$'(?:\\.|[^'])*'|'[^']*'|"[^"]*"|\\.|[^\s'",;])+`
-
-// breakCommands finds the breaks in the advice that the console shares with lockctl.
-var breakCommands = []rewording{
-	{regexp.MustCompile(`(?:run|use) lockctl break --now --fence \d+(?: ` + shellArgument + `)?|(?:add|use) --now`), "press Break now"},
-	{regexp.MustCompile(`(?:run|use) lockctl break --fence \d+(?: ` + shellArgument + `)?`), "press Break"},
-}
-
-// otherCommands finds the other commands for which the console has a button or a page. These texts say who has the button.
-var otherCommands = []rewording{
-	{regexp.MustCompile(`run lockctl forget --silent-for 1d to clear all hosts`), "press Forget on the page of hosts, beside the hosts"},
-	{regexp.MustCompile(`(?:run|free its locks with) lockctl forget ` + shellArgument), "press Forget on the page of hosts"},
-	{regexp.MustCompile(`see lockctl pauses; lockctl resume ends a grant stop or a drain`), "the first page lists them, and an operator can press Resume there"},
-	{regexp.MustCompile(`run lockctl resume --node ` + shellArgument), "an operator can press Resume on the first page"},
-	{regexp.MustCompile(`see lockctl orders; lockctl \w*thaw \d+ ends it`), "an administrator can press Thaw on the first page"},
-	{regexp.MustCompile(`lockctl locks shows the name of the lock`), "the page of locks has that hold"},
-	{regexp.MustCompile(`see lockctl hosts; `), ""},
-}
-
-// A rewording replaces a command in a piece of advice.
-type rewording struct {
-	command *regexp.Regexp
-	text    string
-}
-
-// withButtons rewords advice so that it names buttons. A viewer who may not break the hold is sent to an operator.
-func withButtons(advice string, mayBreak bool) string {
-	who := "ask an operator to "
-	if mayBreak {
-		who = ""
-	}
-	for _, c := range breakCommands {
-		advice = c.command.ReplaceAllLiteralString(advice, who+c.text)
-	}
-	for _, c := range otherCommands {
-		advice = c.command.ReplaceAllLiteralString(advice, c.text)
-	}
-	return advice
-}
-
-// Advice rewords advice about the cluster.
-func (p *page) Advice(text string) string { return withButtons(text, p.Rights.Operates) }
 
 // IsReadOnly reports whether no page has a button for the viewer.
 func (p *page) IsReadOnly() bool {

@@ -12,7 +12,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
-	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
@@ -73,30 +72,6 @@ func TestResumeSaysWhatHasResumed(t *testing.T) {
 	s := serve(t)
 	s.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "w1", By: "root"})
 	s.check("/", s.Token(keys.Operator), `data-done="Grants for host w1 have resumed`)
-}
-
-// The problems come from the real checks, so this test fails if their words change and the console's patterns do not.
-func TestBannersNameButtonsInsteadOfCommands(t *testing.T) {
-	s := serve(t)
-	stranded := &schema.Hold{Fence: 7, Locks: []string{"db"}, Process: schema.Process{Host: "w1"}, Detail: &schema.Detail{Stranded: true}}
-	frozen := []*schema.Order{{Action: "fsfreeze", State: schema.OrderFrozen, Frozen: 1}}
-	for _, c := range []struct {
-		facts health.Facts
-		want  string
-	}{
-		{health.Facts{Table: health.Table{Pauses: make(schema.Pauses, 1)}}, "an operator can press Resume there"},
-		{health.Facts{Table: health.Table{InheritedDrains: []string{"w1"}}}, "an operator can press Resume on the first page;"},
-		{health.Facts{Table: health.Table{Now: 4_000_000, Orders: frozen}}, "an administrator can press Thaw"},
-		{health.Facts{Hosts: []api.Host{{Name: "w 1", State: api.HostSilent, Holds: 2}}}, "administrator can press Forget on the page of hosts<"},
-		{health.Facts{Hosts: []api.Host{{Name: "w1", State: api.HostSilent, Holds: 2, Overdue: 2}}}, "can press Forget on the page of hosts, beside the hosts that"},
-		{health.Facts{Hosts: []api.Host{{Name: "w1", State: api.HostUnwatched, Holds: 1, Unwatched: 1}}}, "can press Forget on the page of hosts<"},
-		{health.Facts{Holds: health.Holds{Findings: []schema.Finding{{Hold: stranded, Standing: schema.StandingStranded}}}}, "press Break now"},
-	} {
-		s.With(func(f *consoletest.Facts) { f.Status.Problems = c.facts.Problems() })
-		for _, role := range []string{keys.Reader, keys.Operator} {
-			s.check("/console/hosts", s.Token(role), c.want, "!lockctl resume", "!lockctl forget", "!lockctl break", "!thaw", "!can ask")
-		}
-	}
 }
 
 func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {

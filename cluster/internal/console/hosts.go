@@ -42,7 +42,7 @@ func (p *page) host(g *hosts.Group, left hosts.Left) hostRow {
 			r.Command = explain.ForgetCommand(r.Name)
 		} else {
 			r.Left = left.Of(g)
-			r.Advice = p.Advice(explain.HostAdvice(r.Host))
+			r.Advice = p.advice(explain.HostAdvice(r.Host))
 		}
 	}
 	r.Name = transport.FromUTF8(r.Name)

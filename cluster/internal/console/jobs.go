@@ -350,7 +350,7 @@ func (p *page) namedJob(j api.Job, part string) jobRow {
 func (p *page) job(j api.Job) jobRow {
 	name := transport.FromUTF8(j.Lock)
 	r := jobRow{Job: j, Name: name, URL: jobURL(name, ""), Result: p.run(name, j.Last), Success: p.run(name, j.LastSuccess), Fault: p.run(name, j.LastFailure)}
-	r.Dismiss, r.Stuck = p.dismissButton(j), p.Advice(j.Stuck)
+	r.Dismiss, r.Stuck = p.dismissButton(j), p.advice(explain.Received(j.Stuck, j.StuckPhrases))
 	fault := func(f api.OpenFailure) *runRow {
 		row := p.run(name, &f.Last)
 		row.Outcome = explain.Failure(f.Last)

@@ -19,6 +19,7 @@ func (f *Facts) checkDrains(p *findings) {
 	if len(drains) == 1 {
 		host = explain.Argument(drains[0])
 	}
-	p.add(api.Warning, "drain", "to let it work, run lockctl resume --node "+host+"; to keep it drained, run lockctl drain "+host+" again",
+	resume := explain.Remedy(api.RemedyResumeHost, "run lockctl resume --node "+host)
+	p.advise(api.Warning, "drain", explain.Advise("to let it work, %s; to keep it drained, run lockctl drain %s again", resume, host),
 		"a new or reinstalled machine has the name of a drained host, and gets no locks: %s", listed(names))
 }

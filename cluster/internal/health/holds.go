@@ -80,7 +80,8 @@ func (f *Facts) addStuck(p *findings, stuck []schema.Finding) {
 	for _, v := range stuck[:min(len(stuck), maxListed)] {
 		severity, effect := urgency(v)
 		h := withoutNames(view.Finding(f.Holds.Backdrop, v))
-		p.add(severity, "stuck", "lockctl locks shows the name of the lock", "%s for the hold with fence %d: %s", effect, h.Fence, explain.Doubt(h))
+		p.advise(severity, "stuck", explain.Remedy(api.RemedyFindHold, "lockctl locks shows the name of the lock"),
+			"%s for the hold with fence %d: %s", effect, h.Fence, explain.Doubt(h))
 	}
 	if more := len(stuck) - maxListed; more > 0 {
 		severity, effect := urgency(stuck[maxListed])

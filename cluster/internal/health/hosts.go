@@ -8,7 +8,10 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
-const forgetAll = "an operator or administrator can run lockctl forget --silent-for 1d to clear all hosts that have been gone for a day"
+func forgetAll() explain.Advice {
+	forget := explain.Remedy(api.RemedyForgetSilent, "run lockctl forget --silent-for 1d to clear all hosts")
+	return explain.Advise("an operator or administrator can %s that have been gone for a day", forget)
+}
 
 // checkHosts reports each silent or unwatched host that has holds, whatever their standings. One line stands for all its holds.
 func (f *Facts) checkHosts(p *findings) {
@@ -26,7 +29,7 @@ func (f *Facts) checkHosts(p *findings) {
 			if h.Note != "" {
 				note = "; " + h.Note
 			}
-			p.add(api.Warning, "silent-host", "start its node; "+f.syncFirst(h)+explain.HostAdvice(h),
+			p.advise(api.Warning, "silent-host", explain.Advise("start its node; %s%s", f.syncFirst(h), explain.HostAdvice(h)),
 				"%s (holds: %d)%s", explain.Silence(h.Name, h.Heard), h.Holds, note)
 			fallthrough
 		default:
@@ -34,13 +37,17 @@ func (f *Facts) checkHosts(p *findings) {
 		}
 	}
 	if len(blocking) > maxListed {
-		p.add(api.Warning, "silent-host", "check the network; see lockctl hosts; "+forgetAll, "more hosts with holds are silent: %s", listed(blocking[maxListed:]))
+		list := explain.Remedy(api.RemedyListHosts, "see lockctl hosts; ")
+		p.advise(api.Warning, "silent-host", explain.Advise("check the network; %s%s", list, forgetAll()),
+			"more hosts with holds are silent: %s", listed(blocking[maxListed:]))
 	}
 	if len(overdue) > 0 {
-		p.add(api.Notice, "silent-host", "the next jobs can take these locks; "+forgetAll, "all holds of these silent hosts are past their failover time: %s", listed(overdue))
+		p.advise(api.Notice, "silent-host", explain.Advise("the next jobs can take these locks; %s", forgetAll()),
+			"all holds of these silent hosts are past their failover time: %s", listed(overdue))
 	}
 	if holds > 0 {
-		p.add(api.Notice, "unwatched", "run an agent there, or use lockersh --failover; if a host is gone, an operator or administrator can free its locks with lockctl forget HOST",
+		forget := explain.Remedy(api.RemedyForget, "free its locks with lockctl forget HOST")
+		p.advise(api.Notice, "unwatched", explain.Advise("run an agent there, or use lockersh --failover; if a host is gone, an operator or administrator can %s", forget),
 			"locks stay held if their jobs are killed on %s (unwatched holds: %d)", listed(slices.Compact(unwatched)), holds)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
 // ownChecks judge one node and its connections, so the leader's result says nothing about an agent.
@@ -20,7 +21,7 @@ func (f *Facts) addLeaders(p *findings) {
 	for _, found := range f.AtLeader {
 		twin := slices.IndexFunc(own, func(o api.Problem) bool { return o.Check == "server" && o.Text == found.Text })
 		if twin >= 0 {
-			(*p)[twin].Do = found.Do
+			(*p)[twin].Do, (*p)[twin].Phrases = found.Do, found.Phrases
 		}
 		same := func(o api.Problem) bool {
 			milder := o.Severity == api.Notice && found.Severity != api.Notice
@@ -32,7 +33,8 @@ func (f *Facts) addLeaders(p *findings) {
 		if found.Severity == api.Critical {
 			found.Severity = api.Warning // critical would mean that this node is not ready
 		}
-		p.add(found.Severity, found.Check, found.Do, "the leader reports: %s", found.Text)
+		text, do := explain.ProblemAdvice(found)
+		p.advise(found.Severity, found.Check, do, "the leader reports: %s", text)
 		(*p)[len(*p)-1].Share = found.Share
 	}
 }

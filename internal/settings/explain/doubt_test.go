@@ -10,7 +10,7 @@ import (
 func TestSilentGuestDoesNotPromiseAFreeLock(t *testing.T) {
 	for under, want := range map[uint64]string{0: "; the lock comes free by itself", 7: "; this hold gives way by itself"} {
 		h := api.Hold{Host: "w1", Under: under, Failover: 8000, Doubt: &api.Doubt{State: api.HostSilent}}
-		if got := Doubt(h); !strings.HasSuffix(got, want) {
+		if got := Doubt(h).String(); !strings.HasSuffix(got, want) {
 			t.Errorf("under %d: got %q, want the end %q", under, got, want)
 		}
 	}
@@ -28,7 +28,7 @@ func TestAStrandedHoldKeepsItsAdviceOnASilentHost(t *testing.T) {
 // The program has ended, so "if the job has ended" would lead its user to break the lock of a working child.
 func TestAdviceNamesTheChildThatKeepsAHold(t *testing.T) {
 	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, KeptBy: KeptByChild, KeptFor: api.KeptForChild, Doubt: &api.Doubt{State: api.HostUnwatched}}
-	got := Doubt(h)
+	got := Doubt(h).String()
 	warning, _, hasCommand := strings.Cut(got, "lockctl break --now --fence 7 db")
 	if !hasCommand || !strings.Contains(warning, "a child of it may still work on c1") {
 		t.Errorf("got %q, want a warning of the child, and then the command", got)
@@ -47,7 +47,7 @@ func TestAdviceForAKilledGuestDoesNotWait(t *testing.T) {
 		{Unsure: "w1 cannot tell"},
 	} {
 		h.Lock, h.Fence, h.Under, h.NeedsPerson = "db", 7, 6, h.Doubt != unwatched
-		if got := Doubt(h); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
+		if got := Doubt(h).String(); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
 			t.Errorf("got %q", got)
 		}
 	}
@@ -60,10 +60,10 @@ func TestAdviceForADeadPodBeginsWithTheFileServer(t *testing.T) {
 	} {
 		for _, doubt := range []*api.Doubt{{State: api.HostSilent}, {State: api.HostUnwatched}, nil} {
 			h.Host, h.Doubt, h.NeedsPerson = "pod", doubt, true
-			before, _, _ := strings.Cut(Doubt(h), "lockctl")
+			before, _, _ := strings.Cut(Doubt(h).String(), "lockctl")
 			condition, _, advisesSync := strings.Cut(before, "run sync")
 			if !advisesSync || !strings.Contains(condition, "file server") {
-				t.Errorf("%+v: got %q", h, Doubt(h))
+				t.Errorf("%+v: got %q", h, Doubt(h).String())
 			}
 		}
 	}
@@ -72,7 +72,7 @@ func TestAdviceForADeadPodBeginsWithTheFileServer(t *testing.T) {
 // A plain break would wait for the container too.
 func TestAdviceFreesTheLockOfACutShortJobWithAContainer(t *testing.T) {
 	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, Standing: api.StandingCutShort, KeptBy: "container a", Outside: true}
-	if got := Doubt(h); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
+	if got := Doubt(h).String(); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
 		t.Errorf("got %q, want a forced break", got)
 	}
 }

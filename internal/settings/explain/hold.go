@@ -13,12 +13,12 @@ import (
 // State is one fact about a hold. Both texts are safe to print.
 type State struct {
 	Word string // for a table or a tag; empty for a fact that needs no attention
-	Text string // a clause that stands by itself
+	Text Advice // a clause that stands by itself
 }
 
 // States describes a hold. All commands and the console use it, so that they agree.
 func States(h api.Hold) (list []State) {
-	add := func(word, format string, args ...any) { list = append(list, State{word, fmt.Sprintf(format, args...)}) }
+	add := func(word, format string, args ...any) { list = append(list, State{word, Advise(format, args...)}) }
 	switch {
 	case h.Suspended != nil && h.Suspended.Ending:
 		add("suspended (job ending)", "%s has saved its job in %s, and the job is ending", Name(h.Suspended.By), Name(h.Suspended.Context))

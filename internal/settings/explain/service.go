@@ -10,7 +10,7 @@ func NotRunning(h api.Hold, lock string) string {
 	case h.Reserved:
 		return "it is a reservation"
 	case h.NeedsPerson || h.Doubt != nil || h.ReturnIn > 0:
-		return Doubt(h)
+		return Doubt(h).String()
 	case !runsCommand(h):
 		return "its command has ended, but the lock is kept by " + Name(h.KeptBy)
 	case h.Ending != nil || h.Standing == api.StandingEnding:

@@ -58,24 +58,24 @@ func pinCause(kind fact.Pin, by string) (reason, option string) {
 }
 
 // pinAdvice adds the ways to end a pinned hold to ifSilent.
-func pinAdvice(h api.Hold) string {
+func pinAdvice(h api.Hold) Advice {
 	fate, option := ifSilent(h)
-	text, switchOff := fate+"; "+option+"; if the host fails, ", "switch it off and have an operator or administrator run "+ForgetCommand(h.Host)
+	text, switchOff := fate+"; "+option+"; if the host fails, ", Advise("switch it off and have an operator or administrator %s", runForget(h.Host))
 	if h.RebootFrees {
-		return text + "reboot it, or " + switchOff
+		return Advise("%sreboot it, or %s", text, switchOff)
 	}
 	if AwaitsWrites(h) { // a sync by hand would hang too, or return too early
-		return text + switchOff
+		return Advise("%s%s", text, switchOff)
 	}
-	return text + switchOff + "; " + killedAdvice(h)
+	return Advise("%s%s; %s", text, switchOff, killedAdvice(h))
 }
 
 // killedAdvice says how to end a hold whose job was killed on a host without a node.
-func killedAdvice(h api.Hold) string {
+func killedAdvice(h api.Hold) Advice {
 	if Facts(h).Writes.KeepLock() {
-		return "if only the job or its container was killed, " + SyncAdvice(h)
+		return Advise("if only the job or its container was killed, %s", SyncAdvice(h))
 	}
-	return "if only the job was killed, make sure that its work has ended, and then run " + breakNowCommand(h)
+	return Advise("if only the job was killed, make sure that its work has ended, and then %s", runBreakNow(h))
 }
 
 // SyncStep is what a person does before the lock of a killed job with pending writes may move. A sync alone is not
@@ -84,7 +84,7 @@ func killedAdvice(h api.Hold) string {
 const SyncStep = "make sure that the file server has been answering the job's machine for two minutes, and run sync on that machine"
 
 // SyncAdvice says how a person ends the hold of such a job.
-func SyncAdvice(h api.Hold) string { return SyncStep + "; then run " + breakNowCommand(h) }
+func SyncAdvice(h api.Hold) Advice { return Advise("%s; then %s", SyncStep, runBreakNow(h)) }
 
 // An Outlook is a hold as its own lockersh knows it.
 type Outlook struct {

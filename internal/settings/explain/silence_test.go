@@ -12,7 +12,7 @@ func TestWhyExplainsAPinAsLockershDoes(t *testing.T) {
 	for _, cause := range []string{WritesTo("/nfs/db"), "sudo (4711)", "container db", ""} {
 		for _, hasNode := range []bool{true, false} {
 			h := api.Hold{Lock: "x", Fence: 7, Host: "w1", Failover: 1000, Pinned: true, PinnedBy: cause, RebootFrees: hasNode}
-			why, own := States(h)[0].Text, Outlook{Hold: h}.String()
+			why, own := States(h)[0].Text.String(), Outlook{Hold: h}.String()
 			if !strings.HasPrefix(why, own) || !strings.Contains(own, cause) {
 				t.Errorf("why says %q, and lockersh %q", why, own)
 			}

@@ -11,9 +11,9 @@ import (
 func Wait(h api.Hold) string {
 	switch {
 	case h.Ending != nil && !Silent(h):
-		return ending(h)
+		return ending(h).String()
 	case h.Doubt != nil || h.Stranded || h.ReturnIn > 0:
-		return Doubt(h)
+		return Doubt(h).String()
 	}
 	return ""
 }
@@ -24,36 +24,36 @@ func Silence(host string, heard int64) string {
 }
 
 // silentHold says when the lock of a silent host moves.
-func silentHold(h api.Hold) string {
+func silentHold(h api.Hold) Advice {
 	text, moves := Silence(h.Host, h.Doubt.Heard), "; the lock comes free by itself"
 	if h.Under != 0 { // the lock stays with the parent, and with its other guests
 		moves = "; this hold gives way by itself"
 	}
 	switch {
 	case endsInTime(h) && !isLate(h) && !Stuck(h):
-		return text + moves + within(max(h.Ending.Left, h.Doubt.Left))
+		return Plain(text + moves + within(max(h.Ending.Left, h.Doubt.Left)))
 	case Stuck(h) && Facts(h).Writes.KeepLock() && !h.RebootFrees: // a dead pod looks like a host that is down, but its kernel lives
 		if h.Pinned {
 			text += ", and the hold is " + pinText(h.PinnedBy)
 		}
-		return text + "; " + killedAdvice(h) + "; if that whole machine is down, " + forgetAdvice(h.Host)
+		return Advise("%s; %s; if that whole machine is down, %s", text, killedAdvice(h), forgetAdvice(h.Host))
 	case Stuck(h) && h.Under != 0: // a living host without a node falls silent too, when its last job is killed
 		if h.Pinned {
 			text += ", and the hold is " + pinText(h.PinnedBy)
 		}
-		return text + "; if it is down, " + forgetAdvice(h.Host) + "; " + killedAdvice(h)
+		return Advise("%s; if it is down, %s; %s", text, forgetAdvice(h.Host), killedAdvice(h))
 	case Stuck(h) && h.Pinned:
-		return text + ", and the hold is " + pinText(h.PinnedBy) + "; if it is down, " + forgetAdvice(h.Host)
+		return Advise("%s, and the hold is %s; if it is down, %s", text, pinText(h.PinnedBy), forgetAdvice(h.Host))
 	case Stuck(h) && keptFor(h) == api.KeptForChild: // the host may be up, and forget would free all its locks
-		return text + "; if it is down, " + forgetAdvice(h.Host) + "; if only the program and its children have ended, run " + breakNowCommand(h)
+		return Advise("%s; if it is down, %s; if only the program and its children have ended, %s", text, forgetAdvice(h.Host), runBreakNow(h))
 	case Stuck(h):
-		return text + "; if it is down, " + forgetAdvice(h.Host)
+		return Advise("%s; if it is down, %s", text, forgetAdvice(h.Host))
 	case h.Overdue:
-		return text + moves + " when a job asks for it"
+		return Plain(text + moves + " when a job asks for it")
 	case h.Doubt.Left == 0:
-		return text + moves
+		return Plain(text + moves)
 	}
-	return text + moves + within(h.Doubt.Left) + ", unless its job answers"
+	return Plain(text + moves + within(h.Doubt.Left) + ", unless its job answers")
 }
 
 // HostWait is like [Wait], for all holds of a silent or unwatched host.
@@ -65,18 +65,18 @@ func HostWait(h api.Host) string {
 	if h.Note != "" {
 		text += "; " + Name(h.Note)
 	}
-	return text + "; " + HostAdvice(h)
+	return text + "; " + HostAdvice(h).String()
 }
 
 // HostAdvice says how and when the locks of a silent or unwatched host come free.
-func HostAdvice(h api.Host) string {
+func HostAdvice(h api.Host) Advice {
 	switch {
 	case h.SelfFreeing < h.Holds:
-		return "if it is down, " + forgetAdvice(h.Name)
+		return Advise("if it is down, %s", forgetAdvice(h.Name))
 	case h.Left == 0:
-		return "its locks come free by themselves"
+		return Plain("its locks come free by themselves")
 	}
-	return "its locks come free by themselves" + within(h.Left) + ", unless their jobs answer"
+	return Plain("its locks come free by themselves" + within(h.Left) + ", unless their jobs answer")
 }
 
 func endsInTime(h api.Hold) bool { return h.Ending != nil && h.Ending.Awaits == "" }
