@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/freezer/checkpoint"
+	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
@@ -67,13 +67,13 @@ func TestBreakReachesAJobThatGivesWay(t *testing.T) {
 	d.use(f.Nodes[0])
 	o := noticeOptions("a", f.Nodes[1])
 	o.PreemptAfter = time.Millisecond
-	o.Hooks.GiveWay = func(why client.Loss) { _ = os.WriteFile(d.path("asked"), []byte(why.Cause), 0o600) } // the test misses the file
+	o.Hooks.GiveWay = func(why locker.Loss) { _ = os.WriteFile(d.path("asked"), []byte(why.Cause), 0o600) } // the test misses the file
 	l := holdWith(t, o)
 	d.background("urgent", "lockersh --lock a --priority 1 true")
 	d.eventually(`(?s)^preempted.*it gives way to \S+, which has a higher priority.*holders give way`, "cat asked; lockctl why a")
 	d.background("break", "lockctl break --by bob a")
 	wantNotice(t, l, "broken by bob")
-	wantErrorIs(t, l.Unlock(t.Context()), client.ErrLost)
+	wantErrorIs(t, l.Unlock(t.Context()), locker.ErrLost)
 	d.eventually("^0\n0\n$", "cat urgent.status break.status")
 }
 

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/jepsen/internal/db"
 	"github.com/lockerd/lockerd/jepsen/internal/netns"
@@ -124,7 +124,7 @@ func (s *sites) roles() (leader, follower *db.Node, term uint64) {
 // grants takes and releases a lock beside a server for the given time, but at least once. It returns the latency of each grant.
 func (s *sites) grants(n *db.Node, lock string, length time.Duration) (took []time.Duration, err error) {
 	beside := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(netns.Observer)}} // its packets are not delayed
-	l, err := locker.New(locker.Options{
+	l, err := client.New(client.Options{
 		Locks: []string{lock},
 		Dial:  func(ctx context.Context) (net.Conn, error) { return beside.DialContext(ctx, "tcp", n.Client()) },
 	})

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
 )
 
@@ -47,7 +47,7 @@ func (c *Client) abandon() {
 // Hold is a lock, or several, that a client got with one acquire.
 type Hold struct {
 	Fence     uint64
-	locker    *locker.Locker
+	locker    *client.Locker
 	locks     []string
 	limit     time.Duration // 0 = no limit
 	proto     int           // protocol version, if locker is nil
@@ -56,24 +56,24 @@ type Hold struct {
 
 // options returns the options that all requests share. Each client gets the list of nodes in a
 // rotated order, which spreads the clients over the nodes.
-func (c *Client) options(locks []string) locker.Options {
+func (c *Client) options(locks []string) client.Options {
 	hosts := make([]string, 0, len(c.env.Hosts))
 	for i := range c.env.Hosts {
 		hosts = append(hosts, c.env.Hosts[(c.number+i)%len(c.env.Hosts)])
 	}
-	return locker.Options{
-		Hosts: hosts, Locks: locks, User: c.user, HoldLimit: locker.NoLimit, KeyFile: c.env.KeyFile,
+	return client.Options{
+		Hosts: hosts, Locks: locks, User: c.user, HoldLimit: client.NoLimit, KeyFile: c.env.KeyFile,
 		KeepOnClose:  true, // this turns autounlock off, so the hold outlasts its client
 		ConnectTries: 1 << 20, ConnectDelay: retryDelay, ConnectTimeout: connectTimeout,
 	}
 }
 
 // acquire takes locks. It returns nil and no error if it did not get them.
-func (c *Client) acquire(o locker.Options) (*Hold, error) {
+func (c *Client) acquire(o client.Options) (*Hold, error) {
 	call := history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User,
 		Try: o.Try, All: o.All, Slots: int(o.Slots), Node: o.Hosts[0],
-		Window: o.Once, Retry: o.Retry, Firing: c.firing, Take: int(o.Take), Priority: int(o.Priority), Parts: parts(o, locker.Grant{}),
+		Window: o.Once, Retry: o.Retry, Firing: c.firing, Take: int(o.Take), Priority: int(o.Priority), Parts: parts(o, client.Grant{}),
 	}
 	switch {
 	case o.Shared:
@@ -91,7 +91,7 @@ func (c *Client) acquire(o locker.Options) (*Hold, error) {
 	o.Hooks.Waiting = func(string) {
 		c.env.Rec.Add(history.Op{Process: process, Type: history.Info, F: history.Queued, Locks: o.Locks, Owner: o.User})
 	}
-	l, err := locker.New(o)
+	l, err := client.New(o)
 	if err != nil {
 		return nil, err
 	}
@@ -109,19 +109,19 @@ func (c *Client) acquire(o locker.Options) (*Hold, error) {
 			done.Numbers = append(done.Numbers, int(n))
 		}
 		c.env.Rec.Add(done)
-	case errors.Is(err, locker.ErrBusy):
+	case errors.Is(err, client.ErrBusy):
 		done.Type, done.Error = history.Fail, history.Busy
 		c.env.Rec.Add(done)
 		return nil, nil
-	case errors.Is(err, locker.ErrSkipped), errors.As(err, new(*locker.RunFailedError)):
+	case errors.Is(err, client.ErrSkipped), errors.As(err, new(*client.RunFailedError)):
 		done.Type, done.Error = history.Fail, history.Skipped
 		c.env.Rec.Add(done)
 		return nil, nil
-	case errors.Is(err, locker.ErrRefused):
+	case errors.Is(err, client.ErrRefused):
 		done.Type, done.Error = history.Fail, err.Error()
 		c.env.Rec.Add(done)
 		return nil, nil
-	case errors.Is(err, locker.ErrTimeout):
+	case errors.Is(err, client.ErrTimeout):
 		// The client library must withdraw the request by itself. So do not abandon this user: the
 		// janitor would break a hold that the library has left behind.
 		done.Type, done.Error = history.Info, "gave up"
@@ -171,7 +171,7 @@ func (c *Client) end(h *Hold, status uint8, unlock func(context.Context) error) 
 	switch {
 	case err == nil:
 		op.Type = history.OK
-	case errors.Is(err, locker.ErrLost):
+	case errors.Is(err, client.ErrLost):
 		op.Type, op.Error = history.Fail, "lost"
 	default:
 		op.Type, op.Error = history.Info, err.Error()
@@ -198,7 +198,7 @@ func (c *Client) read(lock string) error {
 		return nil
 	}
 	o := c.options([]string{lock})
-	l, err := locker.New(o)
+	l, err := client.New(o)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,7 @@ package workload
 import (
 	"context"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/internal/gen"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
@@ -31,7 +31,7 @@ func (c *Client) useOriginalProtocol(ctx context.Context, a gen.Action) error {
 }
 
 // lockOriginal takes a lock with the protocol of IPC::Locker.
-func (c *Client) lockOriginal(o locker.Options) (*Hold, error) {
+func (c *Client) lockOriginal(o client.Options) (*Hold, error) {
 	return c.wireLock(o, history.Op{
 		Process: c.process, F: history.Acquire, Locks: o.Locks, Owner: o.User, Try: o.Try, Node: o.Hosts[0],
 	}, 1)

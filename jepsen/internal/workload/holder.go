@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/internal/gen"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
@@ -51,8 +51,8 @@ func Holder(args []string, in io.Reader, out io.Writer) error {
 	if len(args) < 3 {
 		return fmt.Errorf("want the arguments USER LOCK SERVER..., got %q", args)
 	}
-	l, err := locker.New(locker.Options{
-		User: args[0], Locks: args[1:2], Hosts: args[2:], HoldLimit: locker.NoLimit, Lease: holderLease,
+	l, err := client.New(client.Options{
+		User: args[0], Locks: args[1:2], Hosts: args[2:], HoldLimit: client.NoLimit, Lease: holderLease,
 		KeepOnClose:  true, // this turns autounlock off, so only the lease ends the hold
 		ConnectTries: 1 << 20, ConnectDelay: retryDelay, ConnectTimeout: connectTimeout,
 	})

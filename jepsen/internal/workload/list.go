@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/test/testjob"
 	"github.com/lockerd/lockerd/jepsen/internal/gen"
@@ -32,21 +32,21 @@ var All = []Workload{
 		Name: "allof", About: "lock all of up to three at once",
 		Mix: func(m *gen.Mix) { m.Names, m.Read = 3, 0 },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.hold(ctx, a, func(o *locker.Options) { o.All = true })
+			return c.hold(ctx, a, func(o *client.Options) { o.All = true })
 		},
 	},
 	{
 		Name: "shared", About: "readers share a lock, writers do not",
 		Mix: func(m *gen.Mix) { m.Read = 0 },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.hold(ctx, a, func(o *locker.Options) { o.Shared = a.Roll < 0.7 })
+			return c.hold(ctx, a, func(o *client.Options) { o.Shared = a.Roll < 0.7 })
 		},
 	},
 	{
 		Name: "slots", About: "up to three clients hold a lock at the same time",
 		Mix: func(m *gen.Mix) { m.Read = 0 },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.hold(ctx, a, func(o *locker.Options) { o.Slots = 3 })
+			return c.hold(ctx, a, func(o *client.Options) { o.Slots = 3 })
 		},
 	},
 	{
@@ -63,7 +63,7 @@ var All = []Workload{
 		Name: "timeout", About: "holds with limits, half of them short; some clients keep a lock beyond its limit", Loses: true,
 		Mix: func(m *gen.Mix) { m.Read, m.Hold = 0, 500*time.Millisecond },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
-			return c.hold(ctx, a, func(o *locker.Options) {
+			return c.hold(ctx, a, func(o *client.Options) {
 				o.HoldLimit = 400 * time.Millisecond
 				if a.Roll < 0.5 {
 					// The event of a hold's end may arrive a second late. That would hide an early
@@ -110,7 +110,7 @@ var All = []Workload{
 			if a.Read {
 				return c.read(c.env.lockNames(a.Locks[:1])[0])
 			}
-			return c.hold(ctx, a, func(o *locker.Options) {
+			return c.hold(ctx, a, func(o *client.Options) {
 				if a.Roll < 0.5 {
 					o.WaitLimit = 10*time.Millisecond + time.Duration(a.Roll*float64(400*time.Millisecond))
 				}
@@ -205,12 +205,12 @@ func readOrHold(ctx context.Context, c *Client, a gen.Action) error {
 
 // plainHold is Client.hold with the default options.
 func plainHold(ctx context.Context, c *Client, a gen.Action) error {
-	return c.hold(ctx, a, func(*locker.Options) {})
+	return c.hold(ctx, a, func(*client.Options) {})
 }
 
 // hold takes the locks of an action, keeps them for a.Hold, and releases them. adapt may change the
 // options of the request.
-func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*locker.Options)) error {
+func (c *Client) hold(ctx context.Context, a gen.Action, adapt func(*client.Options)) error {
 	o := c.options(c.env.lockNames(a.Locks))
 	o.Try = a.Try
 	adapt(&o)

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/jepsen/internal/gen"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
@@ -45,15 +45,15 @@ func usePool(ctx context.Context, c *Client, a gen.Action) error {
 	case a.Roll < 0.11:
 		c.stopSlot(ctx, lock, c.rng.IntN(maxTake))
 	case a.Roll < 0.4:
-		return c.hold(ctx, a, func(o *locker.Options) {
-			o.Locks, o.All, o.Amounts = nil, true, map[string]locker.Amount{}
+		return c.hold(ctx, a, func(o *client.Options) {
+			o.Locks, o.All, o.Amounts = nil, true, map[string]client.Amount{}
 			for i := range pick(c, []int{2, 2, poolLocks}) {
 				o.Locks = append(o.Locks, pool(a.Locks[0]+i))
-				o.Amounts[o.Locks[i]] = locker.Amount{Take: uint32(1 + c.rng.IntN(maxTake)), Slots: uint32(pick(c, poolCounts))}
+				o.Amounts[o.Locks[i]] = client.Amount{Take: uint32(1 + c.rng.IntN(maxTake)), Slots: uint32(pick(c, poolCounts))}
 			}
 		})
 	default:
-		return c.hold(ctx, a, func(o *locker.Options) {
+		return c.hold(ctx, a, func(o *client.Options) {
 			o.Locks, o.Slots, o.Take = []string{lock}, uint32(pick(c, poolCounts)), uint32(1+c.rng.IntN(maxTake))
 			o.Priority = pick(c, []int32{0, 0, 1, 2})
 		})
@@ -117,7 +117,7 @@ func (c *Client) changePool(op history.Op, send func(ctx context.Context, node i
 }
 
 // parts returns Op.Parts for a request and its grant, which may be empty.
-func parts(o locker.Options, g locker.Grant) map[string]history.Part {
+func parts(o client.Options, g client.Grant) map[string]history.Part {
 	if o.Amounts == nil {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/locker"
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/jepsen/internal/history"
 )
 
@@ -143,7 +143,7 @@ func (e *Env) dial(ctx context.Context, addr string) (c net.Conn, err error) {
 }
 
 // settingsOf returns the lines that describe a request.
-func settingsOf(o locker.Options, host string) []string {
+func settingsOf(o client.Options, host string) []string {
 	block := "1"
 	if o.Try {
 		block = "0"
@@ -170,7 +170,7 @@ func settingsOf(o locker.Options, host string) []string {
 }
 
 // wireLock sends one LOCK request, with protocol version proto.
-func (c *Client) wireLock(o locker.Options, call history.Op, proto int) (*Hold, error) {
+func (c *Client) wireLock(o client.Options, call history.Op, proto int) (*Hold, error) {
 	call.Proto = proto
 	w := c.wire(proto)
 	process := c.process
