@@ -123,7 +123,7 @@ func (b Barrier) begin(ctx context.Context) (*barrierWait, error) {
 			return nil, fmt.Errorf("%.300q: %w", p, pidprobe.ErrPID)
 		}
 		if probe.Names == nil && !probe.Local(p.Host) && net.ParseIP(p.Host) == nil {
-			probe.Names = []string{FQDN()} // only if needed, because FQDN may take a second
+			probe.Names = []string{locker.FQDN()} // only if needed, because FQDN may take a second
 		}
 		w.left[p], w.unsure[p] = new(awaited), time.Now()
 	}
@@ -150,16 +150,16 @@ func (w *barrierWait) send(ctx context.Context, n processNews) {
 
 func (w *barrierWait) startAskers(ctx context.Context) {
 	var remote []Process
-	shared := make(map[Process]bool)
+	shared := make(map[locker.Process]bool)
 	for p, a := range w.left {
 		local := w.direct.probe.Local(p.Host)
 		if local && w.PidstatPort == 0 && mayShareName(p.Host) {
-			a.shared, shared[p] = new(sharedName), true
+			a.shared, shared[locker.Process(p)] = new(sharedName), true
 		}
 		if local || w.PidstatPort != 0 {
 			w.askHost(ctx, p)
 		}
-		if !local && w.PidstatPort == 0 || shared[p] {
+		if !local && w.PidstatPort == 0 || a.shared != nil {
 			remote = append(remote, p)
 		}
 	}
@@ -169,9 +169,9 @@ func (w *barrierWait) startAskers(ctx context.Context) {
 }
 
 // askCluster sends the cluster's news about some processes, through all outages.
-func (w *barrierWait) askCluster(ctx context.Context, list []Process, shared map[Process]bool) {
+func (w *barrierWait) askCluster(ctx context.Context, list []Process, shared map[locker.Process]bool) {
 	var pauses seek.Backoff
-	watch := locker.NewProcessWatch(list, func(p Process, s ProcessStatus) { w.send(ctx, processNews{Process: p, ProcessStatus: s}) })
+	watch := newProcessWatch(list, func(p Process, s ProcessStatus) { w.send(ctx, processNews{Process: p, ProcessStatus: s}) })
 	watch.Began, watch.OnlyOutside = w.direct.probe.Since, shared
 	var c *Client
 	for ctx.Err() == nil {

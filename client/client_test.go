@@ -11,7 +11,6 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
-	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
@@ -24,9 +23,9 @@ func wantError(t *testing.T, what string, got, want error) {
 	}
 }
 
-func tableOf(t *testing.T, s *lockertest.Server) locker.Table {
+func tableOf(t *testing.T, s *lockertest.Server) client.Table {
 	t.Helper()
-	l, err := locker.New(locker.Options{Dial: s.Dial})
+	l, err := client.New(client.Options{Dial: s.Dial})
 	wantError(t, "New", err, nil)
 	table, err := l.Table(t.Context())
 	wantError(t, "Table", err, nil)

@@ -67,6 +67,12 @@
 // at once. [Locker.Lock] waits for the lock, and [Locker.Unlock] releases it. [Locker.Lost] reports
 // that the hold has ended without Unlock. [Locker.Fence] returns the hold's fence.
 //
+// # Reservations, questions and processes
+//
+//   - [Client.Reserve] takes a lock without a process, and returns a ticket for the option [Ticket].
+//   - [Client.Holders], [Locker.Why] and [Locker.Table] show holders and waiters, without taking a lock.
+//   - A [Barrier] waits for processes on any hosts to end.
+//
 // # Servers of IPC::Locker
 //
 // The client recognises these servers by their first answer, and does not use lockerd's protocol

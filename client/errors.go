@@ -2,6 +2,7 @@ package client
 
 import "github.com/lockerd/lockerd/internal/holding/locker"
 
+// The errors of this package. Test them with [errors.Is].
 var (
 	// ErrBusy is returned by Lock with Options.Try when another owner has the lock.
 	ErrBusy = locker.ErrBusy
@@ -74,3 +75,24 @@ var (
 // has ended without a status. It does not match [ErrSkipped], because the work is not done. Its field Status has the
 // status of that run, or 76 if it has no failing status.
 type RunFailedError = locker.RunFailedError
+
+// Loss says how a hold ended without Unlock. Its field Cause is one of the constants such as [CauseBroken], and By is the
+// user who caused the loss, if the server knows. Its method String returns both, and GivesWay reports whether the cause is
+// [CausePreempted] or [CauseDrained].
+type Loss = locker.Loss
+
+// Causes of a loss, as servers name them.
+const (
+	CauseLimit      = locker.CauseLimit      // the hold limit has passed
+	CauseLease      = locker.CauseLease      // the lease could not be renewed
+	CauseBroken     = locker.CauseBroken     // a user broke the lock
+	CauseProcess    = locker.CauseProcess    // the process that owned the lock has ended
+	CauseSuspended  = locker.CauseSuspended  // the job was saved to disk, and the cluster keeps the lock for it
+	CauseOwner      = locker.CauseOwner      // another request of the same owner released the lock
+	CauseReplaced   = locker.CauseReplaced   // a newer request with Options.Replace has come
+	CauseUnreserved = locker.CauseUnreserved // the reservation or job of Options.Ticket has ended
+	CauseFailover   = locker.CauseFailover   // a job's host was silent for its failover time, and another request has taken the lock
+	CausePreempted  = locker.CausePreempted  // a job gives way to a waiter with a higher priority
+	CauseDrained    = locker.CauseDrained    // a job gives way to lockctl drain --move
+	CauseUnknown    = locker.CauseUnknown    // the servers say that the hold has ended, but not why
+)

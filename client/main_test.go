@@ -3,7 +3,9 @@ package client
 import (
 	"os"
 	"reflect"
+	"regexp"
 	"testing"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
@@ -15,7 +17,9 @@ func TestEveryOptionReachesTheLocker(t *testing.T) {
 	var o Options
 	fill(reflect.ValueOf(&o).Elem())
 	got := reflect.ValueOf(o.internal())
-	for public, copied := range map[reflect.Type]reflect.Value{reflect.TypeFor[Options](): got, reflect.TypeFor[Hooks](): got.FieldByName("Hooks")} {
+	for public, copied := range map[reflect.Type]reflect.Value{
+		reflect.TypeFor[Options](): got, reflect.TypeFor[Hooks](): got.FieldByName("Hooks"), reflect.TypeFor[Job](): got.FieldByName("Job"),
+	} {
 		for field := range public.Fields() {
 			if copied.FieldByName(field.Name).IsZero() {
 				t.Errorf("%s.%s is not copied", public.Name(), field.Name)
@@ -28,6 +32,8 @@ func TestEveryOptionReachesTheLocker(t *testing.T) {
 func fill(v reflect.Value) {
 	switch kind := v.Kind(); {
 	case !v.CanSet():
+	case v.Type() == reflect.TypeFor[time.Time]():
+		v.Set(reflect.ValueOf(time.Now()))
 	case v.CanInt():
 		v.SetInt(1)
 	case v.CanUint():
@@ -49,6 +55,23 @@ func fill(v reflect.Value) {
 	case kind == reflect.Struct:
 		for _, field := range v.Fields() {
 			fill(field)
+		}
+	}
+}
+
+// errors.Is compares values, so an error that this package made itself would match nothing.
+func TestEveryErrorIsTheEnginesValue(t *testing.T) {
+	source, err := os.ReadFile("errors.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	declared := regexp.MustCompile(`(?m)^\s*(?:var )?(Err\w+) += (.*)$`).FindAllStringSubmatch(string(source), -1)
+	if len(declared) == 0 {
+		t.Fatal("errors.go declares no errors")
+	}
+	for _, d := range declared {
+		if d[2] != "locker."+d[1] {
+			t.Errorf("%s is %s, want locker.%[1]s", d[1], d[2])
 		}
 	}
 }

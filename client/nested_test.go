@@ -10,7 +10,6 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
-	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
 func lockNames(t *testing.T, ctx context.Context, c *client.Client, want []string, name string, options ...client.Option) *client.Hold {
@@ -79,7 +78,7 @@ func TestBelowLockersh(t *testing.T) {
 	defer cancel()
 	wantError(t, "the latest format", c.Do(ctx, "a", nothing, client.Priority(1)), nil)
 	for _, mode := range []string{"exclusive", "mixed", "shared"} {
-		job, err := locker.Acquire(ctx, locker.Options{Dial: s.Dial, User: "job", Locks: []string{"a"}, Shared: mode == "shared"})
+		job, err := client.Acquire(ctx, client.Options{Dial: s.Dial, User: "job", Locks: []string{"a"}, Shared: mode == "shared"})
 		wantError(t, "Acquire", err, nil)
 		fence := job.Fence()
 		t.Setenv("LOCKER_HOLDS", fmt.Sprintf("%d:%x/1/%s/job", fence, job.Grant().ID, mode))

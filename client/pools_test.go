@@ -60,3 +60,28 @@ func TestReplacedWorkKeepsTheLockUntilItReturns(t *testing.T) {
 		t.Errorf("the first got %v, and the last %v", err, last)
 	}
 }
+
+func TestReservationOfAmountsGetsANewEnd(t *testing.T) {
+	c, ctx := lockertest.Start(t).Client(), t.Context()
+	gpus, licence := client.TakeFrom("gpu", client.Amount{Take: 2, Slots: 4}), client.TakeFrom("licence", client.Amount{Slots: 2})
+	var r client.Reservation
+	err := c.Reserve(ctx, "dir", 0, func(got client.Reservation) error { r = got; return nil }, gpus, licence)
+	if err != nil || !slices.Equal(r.SlotsOf("licence"), []uint32{0}) {
+		t.Fatalf("got %+v, %v", r, err)
+	}
+	h, err := c.Lock(ctx, "gpu", gpus)
+	if err != nil || !slices.Equal(h.SlotsOf("gpu"), []uint32{2, 3}) {
+		t.Fatalf("got %v, %v; want the other two slots", h, err)
+	}
+	err = c.Extend(ctx, r.Ticket, time.Millisecond)
+	if err == nil {
+		_, err = c.Lock(ctx, "dir")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = c.Extend(ctx, r.Ticket, time.Hour)
+	if !errors.Is(err, client.ErrStale) {
+		t.Errorf("got %v after the end", err)
+	}
+}

@@ -1,5 +1,5 @@
 // Package clienthost lets a simulation run the real package client on hosts of its own making. It is
-// below internal, so that no other module can set client.Options.Simulated.
+// below internal, so that no other module can set client.Config.Simulated.
 package clienthost
 
 import (

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -27,8 +28,8 @@ func TestCheckAnchor(t *testing.T) {
 		"no server":    {refusal(transport.WordStopping), ErrNoServer},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFake(t, 2, nil)
-			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+			f := fakeserver.Start(t, 2, nil)
+			f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 				if q.Verb == transport.VerbAnchor {
 					_, _ = w.Write(tc.answer)
 				}
@@ -38,27 +39,27 @@ func TestCheckAnchor(t *testing.T) {
 			if !errors.Is(err, tc.want) || errors.Is(err, ErrElsewhere) != (tc.want == ErrElsewhere) {
 				t.Errorf("got error %v, want %v", err, tc.want)
 			}
-			if got := f.requests(transport.VerbAnchor); len(got) == 0 || got[0].Fence != 7 || got[0].PID != 42 {
+			if got := f.Requests(transport.VerbAnchor); len(got) == 0 || got[0].Fence != 7 || got[0].PID != 42 {
 				t.Errorf("got the requests %+v, want an ANCHOR for fence 7 and pid 42", got)
 			}
-			testwait.Until(t, "the client has closed its connections", func() bool { return f.sockets() == 0 })
+			testwait.Until(t, "the client has closed its connections", func() bool { return f.Sockets() == 0 })
 		})
 	}
 }
 
 // A server only names the port of this host. It is asked again when that port fails.
 func TestLaterAnchorsComeStraightFromTheNodeOfTheHost(t *testing.T) {
-	server, node := newFake(t, 2, nil), newFake(t, 2, nil)
+	server, node := fakeserver.Start(t, 2, nil), fakeserver.Start(t, 2, nil)
 	var instance atomic.Int32 // of the node
 	elsewhere := transport.Status{Fault: &transport.Fault{Word: transport.WordElsewhere}}
-	server.setIntercept(func(q transport.Request, w io.Writer) bool {
+	server.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb == transport.VerbAnchor {
-			named := transport.AppendWatcher(nil, transport.Watcher{Instance: fmt.Sprint(instance.Load()), Network: "tcp", Addr: node.addr()})
+			named := transport.AppendWatcher(nil, transport.Watcher{Instance: fmt.Sprint(instance.Load()), Network: "tcp", Addr: node.Addr()})
 			_, _ = w.Write(elsewhere.Append(named, 2))
 		}
 		return q.Verb == transport.VerbAnchor
 	})
-	node.setIntercept(func(q transport.Request, w io.Writer) bool {
+	node.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		switch {
 		case q.Verb == transport.VerbFeatures:
 			_, _ = w.Write(transport.AppendFeatures(nil))
@@ -85,7 +86,7 @@ func TestLaterAnchorsComeStraightFromTheNodeOfTheHost(t *testing.T) {
 			}
 			anchor.Close()
 		}
-		if got := len(server.requests(transport.VerbAnchor)); got != starts {
+		if got := len(server.Requests(transport.VerbAnchor)); got != starts {
 			t.Errorf("after %d starts of the node, the server was asked %d times", starts, got)
 		}
 	}

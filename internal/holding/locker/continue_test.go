@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -20,7 +21,7 @@ func TestOnlyAnotherJobReplacesAContinuedRequest(t *testing.T) {
 		{"another job whose owner is not named", "", "b has made a newer request", ErrReplaced},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			f := newFake(t, 2, nil)
+			f := fakeserver.Start(t, 2, nil)
 			o := Options{Locks: []string{"x"}, User: "a", Record: true}
 			first := newLocker(t, o, f)
 			err := errors.Join(first.Lock(t.Context()), first.Unlock(t.Context()))
@@ -28,7 +29,7 @@ func TestOnlyAnotherJobReplacesAContinuedRequest(t *testing.T) {
 				t.Fatal(err)
 			}
 			var refused atomic.Bool
-			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+			f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 				refuses := q.Verb == transport.VerbLock && !refused.Swap(true)
 				if refuses {
 					fault := &transport.Fault{Word: transport.WordReplaced, Text: c.text}
@@ -49,9 +50,9 @@ func TestOnlyAnotherJobReplacesAContinuedRequest(t *testing.T) {
 func TestNewestCountsFromTheBeginningOfTheCall(t *testing.T) {
 	const delay = 5 * time.Second
 	for name, o := range map[string]Options{"newest": {Newest: true}, "replace": {Replace: true, Notice: time.Second}} {
-		f := newFake(t, 2, nil)
+		f := fakeserver.Start(t, 2, nil)
 		var age atomic.Int64
-		f.setIntercept(func(q transport.Request, w io.Writer) bool {
+		f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 			if q.Verb == transport.VerbFeatures {
 				_, _ = w.Write(transport.AppendFeatures(nil))
 				return true

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -17,17 +18,14 @@ func TestDeathIsReportedAfterANoticeAndTheEndOfItsHold(t *testing.T) {
 	for _, cause := range []string{CauseUnreserved, CausePreempted, CauseDrained, CauseUnknown} {
 		for _, died := range []bool{true, false} {
 			t.Run(fmt.Sprint(cause, " died=", died), func(t *testing.T) {
-				f := newFake(t, 2, nil)
+				f := fakeserver.Start(t, 2, nil)
 				l := newLocker(t, Options{Locks: []string{"x"}, Job: Job{Name: "export"}}, f)
 				err := l.Lock(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
-				f.table.mu.Lock()
-				held := f.table.holds["x"]
-				held.tell(transport.AppendEnding(nil, held.fence, cause, ""))
-				f.table.lose("x", cause, "")
-				f.table.mu.Unlock()
+				f.Table.Notify("x", cause)
+				f.Table.Lose("x", cause)
 				<-l.Lost()
 				testwait.Until(t, "the end of the notice", func() bool { return !l.held.ending.Load() })
 
@@ -37,8 +35,8 @@ func TestDeathIsReportedAfterANoticeAndTheEndOfItsHold(t *testing.T) {
 				}
 				err = release(t.Context())
 				var sent []transport.Exit
-				testwait.Until(t, "the report of the death", func() bool { return len(f.requests(transport.VerbUnlock)) >= len(want) })
-				for _, q := range f.requests(transport.VerbUnlock) {
+				testwait.Until(t, "the report of the death", func() bool { return len(f.Requests(transport.VerbUnlock)) >= len(want) })
+				for _, q := range f.Requests(transport.VerbUnlock) {
 					sent = append(sent, q.Exit)
 				}
 				if !errors.Is(err, ErrLost) || !slices.Equal(sent, want) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -21,13 +22,13 @@ func TestHoldLastsAsLongAsItsProcessByDefault(t *testing.T) {
 		"also Autounlock": {Options{KeepOnClose: true, Autounlock: true}, true, 0},
 	} {
 		for _, proto := range []int{1, 2} {
-			f := newFake(t, proto, nil)
-			c.o.Hosts = []string{f.addr()}
+			f := fakeserver.Start(t, proto, nil)
+			c.o.Hosts = []string{f.Addr()}
 			l, err := Acquire(t.Context(), c.o)
 			if err != nil {
 				t.Fatalf("%s, proto %d: %v", name, proto, err)
 			}
-			q := f.requests(transport.VerbLock)[0]
+			q := f.Requests(transport.VerbLock)[0]
 			watched := q.Autounlock && int(q.PID) == os.Getpid()
 			if watched != c.autounlock || q.Timeout != c.limit {
 				t.Errorf("%s, proto %d: got autounlock %v and the limit %v, want %v and %v", name, proto, watched, q.Timeout, c.autounlock, c.limit)

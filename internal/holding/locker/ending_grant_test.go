@@ -6,13 +6,14 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/internal/rules/request"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // A node hears of a grant and of its ending at once, and cannot undo it. Only a release ends a hold that must give way.
 func TestGrantThatIsEndingAtItsArrivalIsReleased(t *testing.T) {
-	f := newFake(t, 2, newTable())
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f := fakeserver.Start(t, 2, fakeserver.NewTable())
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb != transport.VerbLock {
 			return false
 		}
@@ -27,8 +28,8 @@ func TestGrantThatIsEndingAtItsArrivalIsReleased(t *testing.T) {
 	if !errors.Is(err, request.ErrGrantEnded) {
 		t.Errorf("got %v, want the end of the grant", err)
 	}
-	releases := f.requests(transport.VerbUnlock)
-	if len(releases) != 1 || releases[0].ID != f.requests(transport.VerbLock)[0].ID {
+	releases := f.Requests(transport.VerbUnlock)
+	if len(releases) != 1 || releases[0].ID != f.Requests(transport.VerbLock)[0].ID {
 		t.Errorf("got the releases %+v, want one of this request", releases)
 	}
 }

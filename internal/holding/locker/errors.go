@@ -62,7 +62,7 @@ var (
 	ErrStale = errors.New("the ticket is not valid")
 
 	// ErrDeadlock is returned by Lock with Options.FailOnDeadlock. The error's text lists the cycle.
-	// [Client.Lock] returns it to a caller that would wait for its own hold, directly or in a cycle.
+	// Package client also returns it to a caller that would wait for its own hold, directly or in a cycle.
 	ErrDeadlock = errors.New("deadlock")
 
 	// ErrUnsupported is returned when a request needs a feature that the server does not

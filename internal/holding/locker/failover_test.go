@@ -10,14 +10,15 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
 func TestFailoverLocksNothingAtAnOlderServer(t *testing.T) {
 	for _, proto := range []int{1, 2} {
-		f := newFake(t, proto, nil)
+		f := fakeserver.Start(t, proto, nil)
 		err := newLocker(t, Options{Failover: time.Minute}, f).Lock(t.Context())
-		if sent := f.requests(transport.VerbLock); !errors.Is(err, ErrUnsupported) || len(sent) > 0 {
+		if sent := f.Requests(transport.VerbLock); !errors.Is(err, ErrUnsupported) || len(sent) > 0 {
 			t.Errorf("protocol %d: got %v after %d requests, want %v and none", proto, err, len(sent), ErrUnsupported)
 		}
 	}
@@ -32,7 +33,7 @@ func TestBadFailoverIsRefused(t *testing.T) {
 }
 
 func TestFailoverRenewsAtEachQuarterOfItsTimeSinceBoot(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	l := newLocker(t, Options{Failover: time.Minute}, f)
 	c, err := dial(t.Context(), l.servers.first(), &l.opts)
 	if err != nil {
@@ -67,8 +68,8 @@ func TestWaiterCountsItsTermFromARequest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var clock, renewals atomic.Int64
 			clock.Store(int64(asked))
-			f := newFake(t, 2, nil)
-			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+			f := fakeserver.Start(t, 2, nil)
+			f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 				granted := transport.Status{Owner: q.User, Locked: true, Locks: q.Locks, Fence: 1}
 				switch q.Verb {
 				case transport.VerbFeatures:
@@ -84,7 +85,7 @@ func TestWaiterCountsItsTermFromARequest(t *testing.T) {
 				}
 				return true
 			})
-			c.o.Simulated = f.hostWithClock(&clock)
+			c.o.Simulated = hostWithClock(f, &clock)
 			beforeJob, termEnds := int64(-1), make(chan time.Duration, 1)
 			c.o.Hooks.Obtained = func() { beforeJob = renewals.Load() }
 			c.o.Hooks.Renewed = func(until time.Duration) {
@@ -116,8 +117,8 @@ func TestOutageBeforeTheGrantDoesNotUseUpTheLimit(t *testing.T) {
 	for notice, want := range map[time.Duration]time.Duration{time.Minute: 20 * time.Second, 0: 14 * time.Second} {
 		var clock atomic.Int64
 		clock.Store(int64(time.Hour))
-		f := newFake(t, 2, nil)
-		f.setIntercept(func(q transport.Request, w io.Writer) bool {
+		f := fakeserver.Start(t, 2, nil)
+		f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 			switch q.Verb {
 			case transport.VerbFeatures:
 				_, _ = w.Write(transport.AppendFeatures(nil))
@@ -129,7 +130,7 @@ func TestOutageBeforeTheGrantDoesNotUseUpTheLimit(t *testing.T) {
 			}
 			return true
 		})
-		l := newLocker(t, Options{HoldLimit: 20 * time.Second, Notice: notice, Simulated: f.hostWithClock(&clock)}, f)
+		l := newLocker(t, Options{HoldLimit: 20 * time.Second, Notice: notice, Simulated: hostWithClock(f, &clock)}, f)
 		err := l.Lock(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -143,11 +144,11 @@ func TestOutageBeforeTheGrantDoesNotUseUpTheLimit(t *testing.T) {
 	}
 }
 
-func (f *fake) hostWithClock(clock *atomic.Int64) *clienthost.Process {
+func hostWithClock(f *fakeserver.Server, clock *atomic.Int64) *clienthost.Process {
 	return &clienthost.Process{
 		Host: "h", PID: 1000, Clock: func() time.Duration { return time.Duration(clock.Load()) },
 		Dial: func(ctx context.Context, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", f.ln.Addr().String())
+			return new(net.Dialer).DialContext(ctx, "unix", f.Addr())
 		},
 	}
 }

@@ -50,7 +50,7 @@ func (g *Group) Withdraw(o Options, id [16]byte) error {
 }
 
 // Cluster returns a value that is equal for groups that reach the same servers in the same way.
-func (g *Group) Cluster() any { return g.first.cluster() }
+func (g *Group) Cluster() ClusterKey { return g.first.cluster() }
 
 // UseServersOf takes over the list of servers that another group has read.
 func (g *Group) UseServersOf(other *Group) { g.first.relist(other.first.servers.Names()) }

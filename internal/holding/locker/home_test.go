@@ -4,15 +4,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
 
 func TestBusyLockerReturnsHome(t *testing.T) {
-	agent := newFake(t, 2, nil)
-	server := newFake(t, 2, agent.table)
+	agent := fakeserver.Start(t, 2, nil)
+	server := fakeserver.Start(t, 2, agent.Table)
 	l := newLocker(t, Options{}, agent, server)
-	l.home.name = agent.addr()
+	l.home.name = agent.Addr()
 	lockOnce := func() {
 		err := l.Lock(t.Context())
 		if err == nil {
@@ -22,13 +23,13 @@ func TestBusyLockerReturnsHome(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	agent.setDown(true)
+	agent.SetDown(true)
 	lockOnce()
-	agent.setDown(false)
+	agent.SetDown(false)
 	testwait.Until(t, "a request at the agent", func() bool {
 		l.home.due = time.Unix(1, 0)
 		lockOnce()
-		return len(agent.requests(transport.VerbLock)) > 0
+		return len(agent.Requests(transport.VerbLock)) > 0
 	})
 }
 

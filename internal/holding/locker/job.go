@@ -20,28 +20,15 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// Job tells the cluster how to judge a run, for lockctl jobs.
+// Job tells the cluster how to judge a run, for lockctl jobs. client.Job describes the fields.
 type Job struct {
-	// Reports promises a call of [Locker.Finish], or of a method that stands in for it. If the hold
-	// ends in any other way, the run has failed.
-	Reports bool
-	// Resumes says that the work is saved when it gives way, and that a later run goes on from there.
-	Resumes bool
-	// Checkpoints names the place where work with Resumes is saved. Requests of one user with the same Arguments, working
-	// directory and Checkpoints are then one job, which continues before other waiters. The cluster gets only a digest.
-	Checkpoints string
-	// Attended says that the user watches the work on a terminal, and needs no reminder of an early failure.
-	// It has no effect with a Name or with Options.Once, because tmux and CI runners have terminals that nobody watches.
-	Attended bool
-	// Arguments are the words of the work. Without a Name, only a later call with the same locks, host, directory
-	// and Arguments closes a failure. The cluster gets only a digest. If Arguments is nil, it is [os.Args].
-	Arguments []string
-	// Name names the work: see [JobName].
-	Name string
-	// Began is when the call began, if that was before [Locker.Lock]. Options.Newest dates a Locker's first Lock by this time.
-	Began time.Time
-	// FormerCommand is another Options.Command that an earlier version of the program may have stated for this work.
-	// A success closes the failures that a client without job names has left under it. The cluster gets only a checksum.
+	Reports       bool // a method that stands in for [Locker.Finish] also keeps this promise
+	Resumes       bool
+	Checkpoints   string
+	Attended      bool
+	Arguments     []string
+	Name          string
+	Began         time.Time
 	FormerCommand string
 }
 

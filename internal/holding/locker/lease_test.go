@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -19,9 +20,9 @@ func TestLeaseOutlastsASlowAnswer(t *testing.T) {
 	for name, slow := range map[string]transport.Verb{"the grant": transport.VerbLock, "after a reconnect": transport.VerbRenew} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
-				f := newVirtualFake(t, "a", nil)
+				f := fakeserver.StartVirtual(t, "a", nil)
 				var delayed atomic.Bool
-				f.setIntercept(func(q transport.Request, _ io.Writer) bool {
+				f.SetIntercept(func(q transport.Request, _ io.Writer) bool {
 					if q.Verb == slow && !delayed.Swap(true) {
 						// The client gives up at 3/4 of the lease. After this delay, a renewal that
 						// follows the usual pause would be too late.
@@ -29,7 +30,7 @@ func TestLeaseOutlastsASlowAnswer(t *testing.T) {
 					}
 					return false
 				})
-				l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease, Simulated: virtualHost(f)}, f)
+				l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease, Simulated: fakeserver.VirtualHost(f)}, f)
 				asked := l.opts.now()
 				if err := l.Lock(t.Context()); err != nil {
 					t.Fatal(err)
@@ -38,9 +39,9 @@ func TestLeaseOutlastsASlowAnswer(t *testing.T) {
 					t.Errorf("the hold limit counts from %v after the request, want from the request", late)
 				}
 				if slow == transport.VerbRenew {
-					f.cut()
+					f.Cut()
 				}
-				testwait.Until(t, "three renewals, or the loss", func() bool { return len(f.requests(transport.VerbRenew)) >= 3 || !l.Locked() })
+				testwait.Until(t, "three renewals, or the loss", func() bool { return len(f.Requests(transport.VerbRenew)) >= 3 || !l.Locked() })
 				if !l.Locked() {
 					t.Errorf("got the loss %v, want none", <-l.Lost())
 				}
@@ -50,16 +51,16 @@ func TestLeaseOutlastsASlowAnswer(t *testing.T) {
 }
 
 func TestAdoptRenewsAnOldLease(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.table.hold("x", "u")
+	f := fakeserver.Start(t, 2, nil)
+	f.Table.Hold("x", "u")
 	for fence, want := range map[uint64]bool{1: true, 2: false} {
-		before := len(f.requests(transport.VerbRenew))
-		l, err := Adopt(Options{Hosts: []string{f.addr()}, User: "u", Locks: []string{"x"}, Lease: time.Minute, HoldLimit: NoLimit, KeepOnClose: true},
+		before := len(f.Requests(transport.VerbRenew))
+		l, err := Adopt(Options{Hosts: []string{f.Addr()}, User: "u", Locks: []string{"x"}, Lease: time.Minute, HoldLimit: NoLimit, KeepOnClose: true},
 			Grant{Locks: []string{"x"}, Fence: fence, Since: bootTime() - time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(f.requests(transport.VerbRenew)) == before {
+		if len(f.Requests(transport.VerbRenew)) == before {
 			t.Error("Adopt has returned without a renewal")
 		}
 		if !want {
@@ -80,7 +81,7 @@ func TestNamedHolderReportsAFailureAtItsOwnLimit(t *testing.T) {
 		for _, notice := range []time.Duration{0, time.Minute} {
 			t.Run(fmt.Sprint(exit, notice), func(t *testing.T) {
 				t.Parallel()
-				f := newFake(t, 2, nil)
+				f := fakeserver.Start(t, 2, nil)
 				l := newLocker(t, Options{Locks: []string{"x"}, HoldLimit: 200 * time.Millisecond, Notice: notice, Job: Job{Name: "export"}}, f)
 				err := l.Lock(t.Context())
 				if err != nil {
@@ -88,8 +89,8 @@ func TestNamedHolderReportsAFailureAtItsOwnLimit(t *testing.T) {
 				}
 				<-l.Lost()
 				err = l.unlockWith(t.Context(), exit)
-				testwait.Until(t, "the release", func() bool { return len(f.requests(transport.VerbUnlock)) > 0 })
-				sent := f.requests(transport.VerbUnlock)[0].Exit
+				testwait.Until(t, "the release", func() bool { return len(f.Requests(transport.VerbUnlock)) > 0 })
+				sent := f.Requests(transport.VerbUnlock)[0].Exit
 				if !errors.Is(err, ErrLost) || sent != (transport.Exit{Known: true, Status: statusLost}) {
 					t.Errorf("got %v, and the release has %+v; want ErrLost, and the status of a lost lock", err, sent)
 				}

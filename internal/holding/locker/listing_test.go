@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
-func namesServer(f *fake) string { return fmt.Sprintf("servers = [%q]", f.addr()) }
+func namesServer(f *fakeserver.Server) string { return fmt.Sprintf("servers = [%q]", f.Addr()) }
 
 // useConfig gives the test a client.toml that names f, and returns the function that rewrites it.
-func useConfig(t *testing.T, f *fake) (write func(text string)) {
+func useConfig(t *testing.T, f *fakeserver.Server) (write func(text string)) {
 	path := filepath.Join(t.TempDir(), "client.toml")
 	t.Setenv(clientconfig.Variable, path)
 	t.Setenv("IPCLOCKER_HOST", "")
@@ -36,14 +37,14 @@ func useConfig(t *testing.T, f *fake) (write func(text string)) {
 }
 
 func TestLockAndReleaseFollowTheConfiguration(t *testing.T) {
-	old := newFake(t, 2, nil)
+	old := fakeserver.Start(t, 2, nil)
 	write := useConfig(t, old)
 	l := newLocker(t, Options{ConnectTries: 100})
 	for _, step := range []func(context.Context) error{l.Lock, l.Unlock} {
-		next := newFake(t, 2, old.table)
+		next := fakeserver.Start(t, 2, old.Table)
 		write(namesServer(next))
-		old.setDown(true)
-		old.cut()
+		old.SetDown(true)
+		old.Cut()
 		err := step(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -53,11 +54,11 @@ func TestLockAndReleaseFollowTheConfiguration(t *testing.T) {
 }
 
 func TestShortCallsGetPastASilentServer(t *testing.T) {
-	old := newFake(t, 2, nil)
-	old.setIntercept(func(transport.Request, io.Writer) bool { return true })
+	old := fakeserver.Start(t, 2, nil)
+	old.SetIntercept(func(transport.Request, io.Writer) bool { return true })
 	write := useConfig(t, old)
 	l := newLocker(t, Options{})
-	write(namesServer(newFake(t, 2, nil)))
+	write(namesServer(fakeserver.Start(t, 2, nil)))
 	for range 100 {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		_, err := l.LockList(ctx)
@@ -70,33 +71,33 @@ func TestShortCallsGetPastASilentServer(t *testing.T) {
 }
 
 func TestServersStayUnlessTheirOwnFileNamesOthers(t *testing.T) {
-	old, other := newFake(t, 2, nil), namesServer(newFake(t, 2, nil))
-	old.setDown(true)
+	old, other := fakeserver.Start(t, 2, nil), namesServer(fakeserver.Start(t, 2, nil))
+	old.SetDown(true)
 	for name, c := range map[string]struct {
 		text, variable string
 		hosts          []string
 	}{
 		"empty file": {},
 		"wrong file": {text: "servers = ["},
-		"variable":   {text: other, variable: old.addr()},
-		"option":     {text: other, hosts: []string{old.addr()}},
+		"variable":   {text: other, variable: old.Addr()},
+		"option":     {text: other, hosts: []string{old.Addr()}},
 	} {
 		write := useConfig(t, old)
 		t.Setenv("IPCLOCKER_HOST", c.variable)
 		l := newLocker(t, Options{Hosts: c.hosts})
 		write(c.text)
 		_, err := l.LockList(t.Context())
-		if !errors.Is(err, ErrNoServer) || !slices.Equal(l.servers.Names(), []string{old.addr()}) {
+		if !errors.Is(err, ErrNoServer) || !slices.Equal(l.servers.Names(), []string{old.Addr()}) {
 			t.Errorf("%s: got %v with the servers %v", name, err, l.servers)
 		}
 	}
 }
 
 func TestReleaseOpensNoConnection(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	l := newLocker(t, Options{}, f)
 	err := errors.Join(l.Lock(t.Context()), l.Unlock(t.Context()))
-	if n := f.accepted.Load(); err != nil || n != 1 {
+	if n := f.Accepted.Load(); err != nil || n != 1 {
 		t.Errorf("got %v after %d connections", err, n)
 	}
 }

@@ -51,7 +51,7 @@ type Locker struct {
 	asked atomic.Pointer[formerRequests] // see Options.Continue; nil unless the options have an age
 }
 
-// commons is the part of a Locker that all Lockers of a Client share.
+// commons is the part of a Locker that all Lockers of a Group share.
 type commons struct {
 	servers   servers
 	listing   listing
@@ -423,7 +423,7 @@ func (l *Locker) Close() error {
 // connection for long.
 const idleTime = time.Second
 
-// sharedIdle is how many connections the Lockers of a Client or a group keep for later requests. With only one,
+// sharedIdle is how many connections the Lockers of a Group keep for later requests. With only one,
 // parallel callers would keep opening new ones.
 const sharedIdle = 16
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
@@ -23,9 +24,9 @@ import (
 
 func TestLockAndUnlock(t *testing.T) {
 	for _, proto := range []int{1, 2} {
-		f := newFake(t, proto, nil)
+		f := fakeserver.Start(t, proto, nil)
 		l := newLocker(t, Options{Locks: []string{"a", "b"}, User: "me"}, f)
-		f.table.hold("a", "other")
+		f.Table.Hold("a", "other")
 		ctx := t.Context()
 		if l.Locked() || l.LockName() != "a" || l.Lost() != nil {
 			t.Errorf("proto %d: a new Locker: got locked %v, lock name %q, Lost %v; want false, %q, nil", proto, l.Locked(), l.LockName(), l.Lost(), "a")
@@ -36,37 +37,33 @@ func TestLockAndUnlock(t *testing.T) {
 		if !l.Locked() || l.LockName() != "b" || (l.Fence() != 0) != (proto == 2) {
 			t.Errorf("proto %d: got locked %v, lock name %q, fence %d; want true, %q, and a fence only with proto 2", proto, l.Locked(), l.LockName(), l.Fence(), "b")
 		}
-		n := len(f.requests(transport.VerbLock))
-		if err := l.Lock(ctx); err != nil || len(f.requests(transport.VerbLock)) != n {
+		n := len(f.Requests(transport.VerbLock))
+		if err := l.Lock(ctx); err != nil || len(f.Requests(transport.VerbLock)) != n {
 			t.Errorf("proto %d: Lock while locked: got error %v, or a request to the server; want neither", proto, err)
 		}
 		lost := l.Lost()
 		if err := l.Unlock(ctx); err != nil {
 			t.Errorf("proto %d: %v", proto, err)
 		}
-		if l.Locked() || f.table.owner("b") != "" {
+		if l.Locked() || f.Table.Owner("b") != "" {
 			t.Errorf("proto %d: still locked after Unlock", proto)
 		}
 		if loss, ok := <-lost; ok {
 			t.Errorf("proto %d: Unlock reported the loss %v, want none", proto, loss)
 		}
-		if err := l.Unlock(ctx); err != nil || len(f.requests(transport.VerbUnlock)) != 1 {
+		if err := l.Unlock(ctx); err != nil || len(f.Requests(transport.VerbUnlock)) != 1 {
 			t.Errorf("proto %d: second Unlock: got error %v, or a request to the server; want neither", proto, err)
 		}
 		if proto == 1 {
-			testwait.Until(t, "Unlock has opened a second connection", func() bool {
-				f.mu.Lock()
-				defer f.mu.Unlock()
-				return f.accepted.Load() == 2
-			})
+			testwait.Until(t, "Unlock has opened a second connection", func() bool { return f.Accepted.Load() == 2 })
 		}
 	}
 }
 
 func TestTryAndWaitLimit(t *testing.T) {
 	for _, proto := range []int{1, 2} {
-		f := newFake(t, proto, nil)
-		f.table.hold("x", "other")
+		f := fakeserver.Start(t, proto, nil)
+		f.Table.Hold("x", "other")
 		l := newLocker(t, Options{Locks: []string{"x"}, Try: true}, f)
 		if err := l.Lock(t.Context()); !errors.Is(err, ErrBusy) || !strings.Contains(err.Error(), "other") {
 			t.Errorf("proto %d: Try: got error %v, want %v with the owner's name", proto, err, ErrBusy)
@@ -82,30 +79,30 @@ func TestTryAndWaitLimit(t *testing.T) {
 }
 
 func TestCancelledLockLeavesTheQueue(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.table.hold("x", "other")
+	f := fakeserver.Start(t, 2, nil)
+	f.Table.Hold("x", "other")
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- l.Lock(ctx) }()
-	testwait.Until(t, "the request is queued", func() bool { return f.table.waiters("x") == 1 })
+	testwait.Until(t, "the request is queued", func() bool { return f.Table.Waiters("x") == 1 })
 	cancel()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("got error %v, want %v", err, context.Canceled)
 	}
-	if n := f.table.waiters("x"); n != 0 {
+	if n := f.Table.Waiters("x"); n != 0 {
 		t.Errorf("got %d waiters, want 0", n)
 	}
-	f.table.free("x")
-	if o := f.table.owner("x"); o != "" {
+	f.Table.Free("x")
+	if o := f.Table.Owner("x"); o != "" {
 		t.Errorf("the cancelled request of %s got the lock", o)
 	}
 }
 
 func TestGrantThatRacesWithACancelIsNotKept(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	ctx, cancel := context.WithCancel(t.Context())
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		switch q.Verb {
 		case transport.VerbLock:
 			cancel()
@@ -121,7 +118,7 @@ func TestGrantThatRacesWithACancelIsNotKept(t *testing.T) {
 	if err := l.Lock(ctx); !errors.Is(err, context.Canceled) || l.Locked() {
 		t.Errorf("got error %v, locked %v; want %v, false", err, l.Locked(), context.Canceled)
 	}
-	if n := len(f.requests(transport.VerbUnlock)); n != 0 {
+	if n := len(f.Requests(transport.VerbUnlock)); n != 0 {
 		t.Errorf("got %d UNLOCK requests, want 0: CANCEL ends the grant", n)
 	}
 }
@@ -137,9 +134,9 @@ func TestUnansweredCancelIsFollowedByUnlock(t *testing.T) {
 }
 
 func testUnansweredCancel(t *testing.T, request [16]byte, releases int) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	ctx, cancel := context.WithCancel(t.Context())
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb == transport.VerbLock {
 			cancel()
 		}
@@ -153,14 +150,14 @@ func testUnansweredCancel(t *testing.T, request [16]byte, releases int) {
 	if d := time.Since(start); d > 2*cancelTime+time.Second {
 		t.Errorf("Lock returned after %v, want at most %v", d, 2*cancelTime+time.Second)
 	}
-	if n := len(f.requests(transport.VerbUnlock)); n != releases {
+	if n := len(f.Requests(transport.VerbUnlock)); n != releases {
 		t.Errorf("got %d UNLOCK requests, want %d", n, releases)
 	}
 }
 
 func TestWaitLimitAppliesDespiteEndlessReplies(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f := fakeserver.Start(t, 2, nil)
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb == transport.VerbLock {
 			_, _ = io.WriteString(w, strings.Repeat("place 3\n\nECHO x\nprint_waiting o\nfrob\n", 1000))
 		}
@@ -173,40 +170,40 @@ func TestWaitLimitAppliesDespiteEndlessReplies(t *testing.T) {
 }
 
 func TestTimeoutSendsUnlockToAnOldServer(t *testing.T) {
-	var f *fake
+	var f *fakeserver.Server
 	testwait.Until(t, "a LOCK that is sent within the limit", func() bool { // on a busy machine, the limit may pass first
-		f = newFake(t, 1, nil)
-		f.table.hold("x", "other")
+		f = fakeserver.Start(t, 1, nil)
+		f.Table.Hold("x", "other")
 		l := newLocker(t, Options{Locks: []string{"x"}, WaitLimit: 30 * time.Millisecond}, f)
 		if err := l.Lock(t.Context()); !errors.Is(err, ErrTimeout) {
 			t.Fatal(err)
 		}
-		return len(f.requests(transport.VerbLock)) > 0
+		return len(f.Requests(transport.VerbLock)) > 0
 	})
-	if len(f.requests(transport.VerbUnlock)) != 1 {
+	if len(f.Requests(transport.VerbUnlock)) != 1 {
 		t.Error("want one UNLOCK: without it, a grant that arrives after the timeout stays for ever")
 	}
 }
 
 func TestWaiterKeepsItsPlaceOnAnotherServer(t *testing.T) {
-	shared := newTable()
-	a, b := newFake(t, 2, shared), newFake(t, 2, shared)
-	shared.hold("x", "other")
+	shared := fakeserver.NewTable()
+	a, b := fakeserver.Start(t, 2, shared), fakeserver.Start(t, 2, shared)
+	shared.Hold("x", "other")
 	var places []int
 	l := newLocker(t, Options{Locks: []string{"x"}, Hooks: Hooks{Place: func(n int) { places = append(places, n) }}}, a, b)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(t.Context()) }()
-	testwait.Until(t, "the request is queued", func() bool { return shared.waiters("x") == 1 })
+	testwait.Until(t, "the request is queued", func() bool { return shared.Waiters("x") == 1 })
 	second := newLocker(t, Options{Locks: []string{"x"}, User: "second"}, b)
 	go func() { _ = second.Lock(t.Context()) }()
-	testwait.Until(t, "the second request is queued", func() bool { return shared.waiters("x") == 2 })
-	a.setDown(true)
-	testwait.Until(t, "the first client asks the other server", func() bool { return len(b.requests(transport.VerbLock)) == 2 })
-	shared.free("x")
+	testwait.Until(t, "the second request is queued", func() bool { return shared.Waiters("x") == 2 })
+	a.SetDown(true)
+	testwait.Until(t, "the first client asks the other server", func() bool { return len(b.Requests(transport.VerbLock)) == 2 })
+	shared.Free("x")
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	qa, qb := a.requests(transport.VerbLock)[0], b.requests(transport.VerbLock)
+	qa, qb := a.Requests(transport.VerbLock)[0], b.Requests(transport.VerbLock)
 	if qa.ID == [16]byte{} || (qa.ID != qb[0].ID && qa.ID != qb[1].ID) {
 		t.Fatal("the retry has another request id, want the same")
 	}
@@ -214,16 +211,16 @@ func TestWaiterKeepsItsPlaceOnAnotherServer(t *testing.T) {
 	if qa.Turn != 1 || qb[mine].Turn != 2 {
 		t.Errorf("got turn %d, and then %d; want 1, and then 2", qa.Turn, qb[mine].Turn)
 	}
-	if shared.waiters("x") != 1 || shared.owner("x") != l.User() {
-		t.Errorf("got owner %q and %d waiters, want %q and 1: the client has lost its place in the queue", shared.owner("x"), shared.waiters("x"), l.User())
+	if shared.Waiters("x") != 1 || shared.Owner("x") != l.User() {
+		t.Errorf("got owner %q and %d waiters, want %q and 1: the client has lost its place in the queue", shared.Owner("x"), shared.Waiters("x"), l.User())
 	}
 	for _, p := range places {
 		if p != 1 {
 			t.Errorf("got the places %v, want only 1", places)
 		}
 	}
-	if l.servers.first().Name != b.addr() {
-		t.Errorf("the first server to try is %s, want %s, which answered last", l.servers.first().Name, b.addr())
+	if l.servers.first().Name != b.Addr() {
+		t.Errorf("the first server to try is %s, want %s, which answered last", l.servers.first().Name, b.Addr())
 	}
 }
 
@@ -231,17 +228,17 @@ func TestWaiterKeepsItsPlaceOnAnotherServer(t *testing.T) {
 // the lock for the client. A client that gives up therefore withdraws the request at another
 // server.
 func TestRequestToALostServerIsWithdrawn(t *testing.T) {
-	shared := newTable()
-	a, b := newFake(t, 2, shared), newFake(t, 2, shared)
-	a.setIntercept(func(q transport.Request, _ io.Writer) bool {
+	shared := fakeserver.NewTable()
+	a, b := fakeserver.Start(t, 2, shared), fakeserver.Start(t, 2, shared)
+	a.SetIntercept(func(q transport.Request, _ io.Writer) bool {
 		if q.Verb == transport.VerbLock {
-			a.setDown(true)
+			a.SetDown(true)
 		}
 		return q.Verb == transport.VerbLock
 	})
-	b.setIntercept(func(q transport.Request, _ io.Writer) bool {
+	b.SetIntercept(func(q transport.Request, _ io.Writer) bool {
 		if q.Verb == transport.VerbLock {
-			b.cut()
+			b.Cut()
 		}
 		return q.Verb == transport.VerbLock
 	})
@@ -251,14 +248,14 @@ func TestRequestToALostServerIsWithdrawn(t *testing.T) {
 		"timeout":           {ConnectTries: 1000, WaitLimit: time.Second},
 		"shared request id": {ConnectTries: 1, Request: [16]byte{1}},
 	} {
-		a.setDown(false)
-		before := len(b.requests(transport.VerbUnlock))
+		a.SetDown(false)
+		before := len(b.Requests(transport.VerbUnlock))
 		o.Locks = []string{"x"}
 		if err := newLocker(t, o, a, b).Lock(t.Context()); err == nil {
 			t.Fatalf("%s: Lock succeeded, want an error", name)
 		}
-		locks := a.requests(transport.VerbLock)
-		lost, unlocks := locks[len(locks)-1], b.requests(transport.VerbUnlock)[before:]
+		locks := a.Requests(transport.VerbLock)
+		lost, unlocks := locks[len(locks)-1], b.Requests(transport.VerbUnlock)[before:]
 		if o.Request != [16]byte{} {
 			if lost.Turn != 0 || len(unlocks) != 0 {
 				t.Errorf("%s: got turn %d, %d UNLOCK requests; want 0, 0: another process may have the lock under this id", name, lost.Turn, len(unlocks))
@@ -275,10 +272,10 @@ func TestRequestToALostServerIsWithdrawn(t *testing.T) {
 }
 
 func TestWaiterFollowsAMovedReply(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.table.hold("x", "other")
+	f := fakeserver.Start(t, 2, nil)
+	f.Table.Hold("x", "other")
 	moved := false
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb != transport.VerbLock || moved {
 			return false
 		}
@@ -289,8 +286,8 @@ func TestWaiterFollowsAMovedReply(t *testing.T) {
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(t.Context()) }()
-	testwait.Until(t, "the client has asked again", func() bool { return f.table.waiters("x") == 1 })
-	f.table.free("x")
+	testwait.Until(t, "the client has asked again", func() bool { return f.Table.Waiters("x") == 1 })
+	f.Table.Free("x")
 	if err := <-done; err != nil {
 		t.Errorf("Lock: %v", err)
 	}
@@ -300,7 +297,7 @@ func TestWaiterFollowsAMovedReply(t *testing.T) {
 }
 
 func TestOwnerIsToldOfABrokenLock(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
@@ -324,7 +321,7 @@ func TestOwnerIsToldOfABrokenLock(t *testing.T) {
 	if err := l.Unlock(t.Context()); !errors.Is(err, ErrLost) {
 		t.Errorf("Unlock: got error %v, want %v", err, ErrLost)
 	}
-	testwait.Until(t, "the owner has closed its connection", func() bool { return f.open.Load() == 0 })
+	testwait.Until(t, "the owner has closed its connection", func() bool { return f.Open.Load() == 0 })
 	if err := l.Lock(t.Context()); err != nil || !l.Locked() {
 		t.Errorf("Lock after a loss: %v", err)
 	}
@@ -336,14 +333,14 @@ func TestBreakIsNotRepeatedAfterALostAnswer(t *testing.T) {
 		"no answer": "",
 		"no leader": "owner \nlocked 0\nerror no_leader 1 of 3 servers reachable\n\n\n",
 	} {
-		dying, next := newFake(t, 2, nil), newFake(t, 2, nil)
-		dying.setIntercept(func(q transport.Request, w io.Writer) bool {
+		dying, next := fakeserver.Start(t, 2, nil), fakeserver.Start(t, 2, nil)
+		dying.SetIntercept(func(q transport.Request, w io.Writer) bool {
 			if q.Verb != transport.VerbBreak {
 				return false
 			}
 			_, _ = io.WriteString(w, answer)
 			if answer == "" {
-				go dying.cut()
+				go dying.Cut()
 			}
 			return true
 		})
@@ -351,57 +348,49 @@ func TestBreakIsNotRepeatedAfterALostAnswer(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "may have been broken") {
 			t.Errorf("%s: got error %v, want one that says that the locks may have been broken", name, err)
 		}
-		if n := len(next.requests(transport.VerbBreak)); n != 0 {
+		if n := len(next.Requests(transport.VerbBreak)); n != 0 {
 			t.Errorf("%s: the next server got %d requests to break the lock, want none", name, n)
 		}
 	}
 }
 
 func TestBreakSkipsAServerThatIsDown(t *testing.T) {
-	down, up := newFake(t, 2, nil), newFake(t, 2, nil)
-	down.mu.Lock()
-	down.down = true
-	down.mu.Unlock()
+	down, up := fakeserver.Start(t, 2, nil), fakeserver.Start(t, 2, nil)
+	down.SetDown(true)
 	if _, err := newLocker(t, Options{Locks: []string{"x"}}, down, up).BreakLock(t.Context()); err != nil {
 		t.Errorf("got error %v, want an answer from the other server", err)
 	}
 }
 
 func TestHoldIsRenewedAtAnotherServer(t *testing.T) {
-	shared := newTable()
-	a, b := newFake(t, 2, shared), newFake(t, 2, shared)
+	shared := fakeserver.NewTable()
+	a, b := fakeserver.Start(t, 2, shared), fakeserver.Start(t, 2, shared)
 	l := newLocker(t, Options{Locks: []string{"x"}}, a, b)
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	fence := l.Fence()
-	a.setDown(true)
-	testwait.Until(t, "the client sends RENEW to the other server", func() bool { return len(b.requests(transport.VerbRenew)) > 0 })
-	if q := b.requests(transport.VerbRenew)[0]; q.Fence != fence {
+	a.SetDown(true)
+	testwait.Until(t, "the client sends RENEW to the other server", func() bool { return len(b.Requests(transport.VerbRenew)) > 0 })
+	if q := b.Requests(transport.VerbRenew)[0]; q.Fence != fence {
 		t.Errorf("RENEW has fence %d, want %d", q.Fence, fence)
 	}
-	testwait.Until(t, "the other server has renewed the hold", func() bool {
-		shared.mu.Lock()
-		defer shared.mu.Unlock()
-		return shared.holds["x"].renewed
-	})
-	shared.mu.Lock()
-	shared.lose("x", CauseLimit, "")
-	shared.mu.Unlock()
+	testwait.Until(t, "the other server has renewed the hold", func() bool { return shared.Renewed("x") })
+	shared.Lose("x", CauseLimit)
 	if loss := <-l.Lost(); loss.Cause != CauseLimit {
 		t.Errorf("got the loss %v over the new connection, want %s", loss, CauseLimit)
 	}
 }
 
 func TestHoldLostWhileDisconnectedIsReported(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	f.setDown(true)
-	f.table.free("x")
-	f.setDown(false)
+	f.SetDown(true)
+	f.Table.Free("x")
+	f.SetDown(false)
 	if loss := <-l.Lost(); loss.Cause != CauseUnknown {
 		t.Errorf("got the loss %v, want %s", loss, CauseUnknown)
 	}
@@ -420,12 +409,12 @@ func grantEndingIn(left time.Duration) Grant {
 // limit, even if no server does.
 func TestHoldLimitIsNoticedAfterAReconnect(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		f := newVirtualFake(t, "a", nil)
-		f.table.hold("x", "u")
-		host := virtualHost(f)
+		f := fakeserver.StartVirtual(t, "a", nil)
+		f.Table.Hold("x", "u")
+		host := fakeserver.VirtualHost(f)
 		grant := Grant{Locks: []string{"x"}, Fence: 1, Since: host.Clock() - longLimit + time.Second}
 		start := time.Now()
-		l, err := Adopt(Options{Hosts: []string{f.addr()}, User: "u", Locks: []string{"x"}, HoldLimit: longLimit, Simulated: host}, grant)
+		l, err := Adopt(Options{Hosts: []string{f.Addr()}, User: "u", Locks: []string{"x"}, HoldLimit: longLimit, Simulated: host}, grant)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -441,9 +430,9 @@ func TestHoldLimitIsNoticedAfterAReconnect(t *testing.T) {
 func TestFailureAtTheClientsOwnLimitIsReported(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[uint8]transport.Exit{0: {}, 76: {Known: true, Status: 76}} {
-		f := newFake(t, 2, nil)
-		f.table.hold("x", "u")
-		l, err := Adopt(Options{Hosts: []string{f.addr()}, User: "u", Locks: []string{"x"}, HoldLimit: longLimit, Notice: time.Minute},
+		f := fakeserver.Start(t, 2, nil)
+		f.Table.Hold("x", "u")
+		l, err := Adopt(Options{Hosts: []string{f.Addr()}, User: "u", Locks: []string{"x"}, HoldLimit: longLimit, Notice: time.Minute},
 			grantEndingIn(100*time.Millisecond))
 		if err != nil {
 			t.Fatal(err)
@@ -451,7 +440,7 @@ func TestFailureAtTheClientsOwnLimitIsReported(t *testing.T) {
 		defer l.Close()
 		<-l.Lost()
 		err = l.Finish(t.Context(), status)
-		sent := f.requests(transport.VerbUnlock)
+		sent := f.Requests(transport.VerbUnlock)
 		if !errors.Is(err, ErrLost) || len(sent) != 1 || sent[0].Exit != want {
 			t.Errorf("Finish(%d) returned %v and sent %+v; want ErrLost, and one UNLOCK with %+v", status, err, sent, want)
 		}
@@ -460,16 +449,16 @@ func TestFailureAtTheClientsOwnLimitIsReported(t *testing.T) {
 
 func TestClientLeavesASilentServer(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		shared := newTable()
-		a, b := newVirtualFake(t, "a", shared), newVirtualFake(t, "b", shared)
-		l := newLocker(t, Options{Locks: []string{"x"}, Simulated: virtualHost(a, b)}, a, b)
+		shared := fakeserver.NewTable()
+		a, b := fakeserver.StartVirtual(t, "a", shared), fakeserver.StartVirtual(t, "b", shared)
+		l := newLocker(t, Options{Locks: []string{"x"}, Simulated: fakeserver.VirtualHost(a, b)}, a, b)
 		if err := l.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		start := time.Now()
-		a.mute.Store(true)
+		a.Mute.Store(true)
 		deadline := time.Now().Add(2 * testTimeout)
-		for len(b.requests(transport.VerbRenew)) == 0 {
+		for len(b.Requests(transport.VerbRenew)) == 0 {
 			if time.Now().After(deadline) {
 				t.Fatal("the client has sent no RENEW to the other server, though the first one does not answer")
 			}
@@ -486,17 +475,17 @@ func TestClientLeavesASilentServer(t *testing.T) {
 
 func TestLeaseIsRenewedAndLostInTime(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		f := newVirtualFake(t, "a", nil)
+		f := fakeserver.StartVirtual(t, "a", nil)
 		const lease = 2 * time.Second
-		l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease, Simulated: virtualHost(f)}, f)
+		l := newLocker(t, Options{Locks: []string{"x"}, Lease: lease, Simulated: fakeserver.VirtualHost(f)}, f)
 		if err := l.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		testwait.Until(t, "the client has sent 5 RENEW requests", func() bool { return len(f.requests(transport.VerbRenew)) >= 5 })
+		testwait.Until(t, "the client has sent 5 RENEW requests", func() bool { return len(f.Requests(transport.VerbRenew)) >= 5 })
 		if !l.Locked() {
 			t.Fatal("the lock was lost, though its lease was renewed")
 		}
-		f.mute.Store(true)
+		f.Mute.Store(true)
 		start := time.Now()
 		loss := <-l.Lost()
 		if d := time.Since(start); loss.Cause != CauseLease || d > lease {
@@ -526,7 +515,7 @@ func TestUnlockAfterALostAnswer(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			f := newFake(t, 2, nil)
+			f := fakeserver.Start(t, 2, nil)
 			l := newLocker(t, Options{Locks: []string{"x"}}, f)
 			if err := l.Lock(t.Context()); err != nil {
 				t.Fatal(err)
@@ -534,16 +523,16 @@ func TestUnlockAfterALostAnswer(t *testing.T) {
 			ctx, giveUp := context.WithCancel(t.Context())
 			defer giveUp()
 			var n atomic.Int32
-			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+			f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 				if q.Verb != transport.VerbUnlock {
 					return false
 				}
 				if n.Add(1) == 1 {
-					f.table.free("x")
+					f.Table.Free("x")
 					if tt.twice {
 						giveUp()
 					} else {
-						f.cut()
+						f.Cut()
 					}
 					return true
 				}
@@ -561,7 +550,7 @@ func TestUnlockAfterALostAnswer(t *testing.T) {
 			if !errors.Is(err, tt.want) || (err == nil) != (tt.want == nil) {
 				t.Errorf("got %v, want %v", err, tt.want)
 			}
-			f.setIntercept(nil)
+			f.SetIntercept(nil)
 			if err := l.Unlock(t.Context()); err != nil {
 				t.Errorf("Unlock of an unlocked Locker: got error %v, want none", err)
 			}
@@ -576,12 +565,12 @@ func TestUnlockAfterALostAnswer(t *testing.T) {
 // cause the server gives.
 func TestUnlockOfALostLockFails(t *testing.T) {
 	for _, said := range []string{"", "lost 1 owner\n", "lost 1 limit\n"} {
-		f := newFake(t, 2, nil)
+		f := fakeserver.Start(t, 2, nil)
 		l := newLocker(t, Options{Locks: []string{"x"}}, f)
 		if err := l.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		f.setIntercept(func(q transport.Request, w io.Writer) bool {
+		f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 			if q.Verb != transport.VerbUnlock {
 				return false
 			}
@@ -596,12 +585,12 @@ func TestUnlockOfALostLockFails(t *testing.T) {
 }
 
 func TestUnlockCanBeRepeatedAfterAFailure(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	f.setDown(true)
+	f.SetDown(true)
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if err := l.Unlock(ctx); err == nil {
@@ -610,15 +599,15 @@ func TestUnlockCanBeRepeatedAfterAFailure(t *testing.T) {
 	if l.Locked() {
 		t.Error("Locked is true after Unlock, though it is not known whether the lock is still held")
 	}
-	f.setDown(false)
-	if err := l.Unlock(t.Context()); err != nil || f.table.owner("x") != "" {
-		t.Errorf("second Unlock: got error %v, owner %q; want none", err, f.table.owner("x"))
+	f.SetDown(false)
+	if err := l.Unlock(t.Context()); err != nil || f.Table.Owner("x") != "" {
+		t.Errorf("second Unlock: got error %v, owner %q; want none", err, f.Table.Owner("x"))
 	}
 }
 
 func TestLockWithoutAServer(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.ln.Close()
+	f := fakeserver.Start(t, 2, nil)
+	f.StopListening()
 	var down error
 	retries := 0
 	l := newLocker(t, Options{ConnectTries: 3, Hooks: Hooks{
@@ -629,8 +618,8 @@ func TestLockWithoutAServer(t *testing.T) {
 	if !errors.Is(err, ErrNoServer) || down == nil || retries != 2 {
 		t.Errorf("Lock returned %v, Hooks.Down got %v, and there were %d retries; want %v from Lock, an error for Hooks.Down, and 2 retries", err, down, retries, ErrNoServer)
 	}
-	if !strings.Contains(err.Error(), f.addr()) {
-		t.Errorf("got error %q, want one with the server's address %s", err, f.addr())
+	if !strings.Contains(err.Error(), f.Addr()) {
+		t.Errorf("got error %q, want one with the server's address %s", err, f.Addr())
 	}
 	if h := l.PingStatus(t.Context()); h.OK || !strings.HasPrefix(h.Status, "No response from lockerd on ") {
 		t.Errorf("PingStatus: got %+v, want no response", h)
@@ -638,7 +627,7 @@ func TestLockWithoutAServer(t *testing.T) {
 }
 
 func TestOldServerDoesNotSupportNewOptions(t *testing.T) {
-	f := newFake(t, 1, nil)
+	f := fakeserver.Start(t, 1, nil)
 	for name, o := range map[string]Options{
 		"shared": {Shared: true},
 		"slots":  {Slots: 2},
@@ -653,7 +642,7 @@ func TestOldServerDoesNotSupportNewOptions(t *testing.T) {
 			t.Errorf("%s: got error %v, want %v", name, err, ErrUnsupported)
 		}
 	}
-	if n := len(f.requests(transport.VerbLock)); n != 0 {
+	if n := len(f.Requests(transport.VerbLock)); n != 0 {
 		t.Errorf("got %d LOCK requests, want 0", n)
 	}
 	if _, err := newLocker(t, Options{}, f).Table(t.Context()); !errors.Is(err, ErrUnsupported) {
@@ -683,14 +672,14 @@ func TestInvalidGrantIsAnError(t *testing.T) {
 		"unknown error word": {"owner \nlocked 0\nerror frobbed\n\n\n", ErrRefused},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFake(t, 2, nil)
-			f.setIntercept(func(q transport.Request, w io.Writer) bool {
+			f := fakeserver.Start(t, 2, nil)
+			f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 				if q.Verb != transport.VerbLock {
 					return false
 				}
 				_, _ = io.WriteString(w, tc.answer)
 				if tc.want == ErrNoServer { // in the other cases, an early cut would change the error
-					go func() { time.Sleep(20 * time.Millisecond); f.cut() }()
+					go func() { time.Sleep(20 * time.Millisecond); f.Cut() }()
 				}
 				return true
 			})
@@ -706,9 +695,9 @@ func TestInvalidGrantIsAnError(t *testing.T) {
 }
 
 func TestLockRetriesUntilThereIsALeader(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	n := 0
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		if q.Verb != transport.VerbLock {
 			return false
 		}
@@ -727,8 +716,8 @@ func TestLockRetriesUntilThereIsALeader(t *testing.T) {
 // If a server has reached its limit of connections, the client asks the next server of the
 // list.
 func TestClientLeavesAFullServer(t *testing.T) {
-	full, free := newFake(t, 2, nil), newFake(t, 2, nil)
-	full.setIntercept(func(q transport.Request, w io.Writer) bool {
+	full, free := fakeserver.Start(t, 2, nil), fakeserver.Start(t, 2, nil)
+	full.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		_, _ = io.WriteString(w, "owner \nlocked 0\nerror too_many the server has its 70 connections\n\n\n")
 		return true
 	})
@@ -745,14 +734,14 @@ func TestClientLeavesAFullServer(t *testing.T) {
 
 func TestTryWaitsOnlyBrieflyForALeader(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		f := newVirtualFake(t, "a", nil)
-		f.setIntercept(func(q transport.Request, w io.Writer) bool {
+		f := fakeserver.StartVirtual(t, "a", nil)
+		f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 			if q.Verb == transport.VerbLock {
 				_, _ = io.WriteString(w, "owner \nlocked 0\nerror no_leader 1 of 3 servers reachable\n\n\n")
 			}
 			return q.Verb == transport.VerbLock
 		})
-		l := newLocker(t, Options{ConnectTries: 1, Try: true, Simulated: virtualHost(f)}, f)
+		l := newLocker(t, Options{ConnectTries: 1, Try: true, Simulated: fakeserver.VirtualHost(f)}, f)
 		start := time.Now()
 		err := l.Lock(t.Context())
 		if !errors.Is(err, ErrNoServer) || !strings.Contains(err.Error(), "1 of 3 servers reachable") {
@@ -773,10 +762,10 @@ func TestClientReportsADeadOwnerOnItsHost(t *testing.T) {
 	defer func() { _ = dead.Wait() }()
 	testwait.Until(t, "the process is a zombie", func() bool { return isDead(int(pid)) })
 	for _, proto := range []int{1, 2} {
-		f := newFake(t, proto, nil)
-		f.table.hold("x", "other")
+		f := fakeserver.Start(t, proto, nil)
+		f.Table.Hold("x", "other")
 		sent := false
-		f.setIntercept(func(q transport.Request, w io.Writer) bool {
+		f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 			if q.Verb == transport.VerbLock && !sent {
 				sent = true
 				var b []byte
@@ -796,7 +785,7 @@ func TestClientReportsADeadOwnerOnItsHost(t *testing.T) {
 		})
 		l := newLocker(t, Options{Locks: []string{"x"}, Autounlock: true, WaitLimit: time.Second}, f)
 		_ = l.Lock(t.Context())
-		q := f.requests(transport.VerbDeadPID)
+		q := f.Requests(transport.VerbDeadPID)
 		if len(q) != 1 || q[0].DeadHost != FQDN() || q[0].DeadPID != pid {
 			t.Errorf("proto %d: got the DEAD_PID requests %+v, want one for pid %d on %s", proto, q, pid, FQDN())
 		}
@@ -805,12 +794,12 @@ func TestClientReportsADeadOwnerOnItsHost(t *testing.T) {
 
 func TestQueries(t *testing.T) {
 	for _, proto := range []int{1, 2} {
-		f := newFake(t, proto, nil)
+		f := fakeserver.Start(t, proto, nil)
 		l := newLocker(t, Options{Locks: []string{"x"}}, f)
 		if o, err := l.Owner(t.Context()); o != "" || err != nil {
 			t.Errorf("proto %d: free lock: got owner %q, error %v; want none", proto, o, err)
 		}
-		f.table.hold("x", "other")
+		f.Table.Hold("x", "other")
 		if o, err := l.Owner(t.Context()); o != "other" || err != nil {
 			t.Errorf("proto %d: got owner %q, error %v; want %q", proto, o, err, "other")
 		}
@@ -818,8 +807,8 @@ func TestQueries(t *testing.T) {
 		if err != nil || len(list) != 1 || list[0] != (Entry{"x", "other"}) {
 			t.Errorf("proto %d: LockList: got %v, %v; want x, held by other", proto, list, err)
 		}
-		if h := l.PingStatus(t.Context()); !h.OK || !strings.HasSuffix(h.Status, " second response on "+f.addr()) {
-			t.Errorf("proto %d: PingStatus: got %+v, want a response of %s", proto, h, f.addr())
+		if h := l.PingStatus(t.Context()); !h.OK || !strings.HasSuffix(h.Status, " second response on "+f.Addr()) {
+			t.Errorf("proto %d: PingStatus: got %+v, want a response of %s", proto, h, f.Addr())
 		}
 		if proto == 2 {
 			table, err := l.Table(t.Context())
@@ -865,8 +854,8 @@ func TestPingFailsWithoutALockServer(t *testing.T) {
 }
 
 func TestTableWithInvalidJSONIsAnError(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f := fakeserver.Start(t, 2, nil)
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		_, _ = io.WriteString(w, "hold {\"lock\":\n\n")
 		return q.Verb == transport.VerbHolds
 	})
@@ -876,7 +865,7 @@ func TestTableWithInvalidJSONIsAnError(t *testing.T) {
 }
 
 func TestClose(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	for _, tc := range []struct {
 		name string
 		o    Options
@@ -893,7 +882,7 @@ func TestClose(t *testing.T) {
 		if err := l.Close(); err != nil {
 			t.Errorf("%s: Close: %v", tc.name, err)
 		}
-		if kept := f.table.owner(tc.o.Locks[0]) != ""; kept != tc.kept {
+		if kept := f.Table.Owner(tc.o.Locks[0]) != ""; kept != tc.kept {
 			t.Errorf("%s: lock held after Close: %v, want %v", tc.name, kept, tc.kept)
 		}
 		if err := l.Lock(t.Context()); !errors.Is(err, ErrClosed) {
@@ -906,14 +895,14 @@ func TestClose(t *testing.T) {
 }
 
 func TestVerboseLines(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.table.hold("x", "other")
+	f := fakeserver.Start(t, 2, nil)
+	f.Table.Hold("x", "other")
 	var text strings.Builder
 	l := newLocker(t, Options{Locks: []string{"x"}, Verbose: &text}, f)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(t.Context()) }()
-	testwait.Until(t, "the request is queued", func() bool { return f.table.waiters("x") == 1 })
-	f.table.free("x")
+	testwait.Until(t, "the request is queued", func() bool { return f.Table.Waiters("x") == 1 })
+	f.Table.Free("x")
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -946,7 +935,7 @@ func TestIsDead(t *testing.T) {
 // soon after the last Unlock, even without Close. If the connection is lost before the next
 // Lock, Lock makes a new one.
 func TestLocksInARowShareAConnection(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	l := newLocker(t, Options{Locks: []string{"x"}}, f)
 	lockTenTimes := func(want int64) {
 		t.Helper()
@@ -958,29 +947,29 @@ func TestLocksInARowShareAConnection(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n := f.accepted.Load(); n != want {
+		if n := f.Accepted.Load(); n != want {
 			t.Errorf("got %d connections since the start, want %d", n, want)
 		}
 	}
 	lockTenTimes(1)
-	f.cut()
+	f.Cut()
 	lockTenTimes(2)
-	testwait.Until(t, "the end of the idle connection", func() bool { return f.open.Load() == 0 })
+	testwait.Until(t, "the end of the idle connection", func() bool { return f.Open.Load() == 0 })
 	lockTenTimes(3)
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}
-	testwait.Until(t, "the end of the connection", func() bool { return f.open.Load() == 0 })
+	testwait.Until(t, "the end of the connection", func() bool { return f.Open.Load() == 0 })
 }
 
 // After a wait, Lock renews the lease of the new hold before it returns.
 // TestCancelledWhileTheLeaseIsRenewed cancels Lock at that moment. The hold must end.
 func TestCancelledWhileTheLeaseIsRenewed(t *testing.T) {
-	f := newFake(t, 2, nil)
-	f.table.hold("l", "other")
+	f := fakeserver.Start(t, 2, nil)
+	f.Table.Hold("l", "other")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	f.setIntercept(func(q transport.Request, _ io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, _ io.Writer) bool {
 		if q.Verb == transport.VerbRenew {
 			cancel()
 		}
@@ -989,10 +978,10 @@ func TestCancelledWhileTheLeaseIsRenewed(t *testing.T) {
 	l := newLocker(t, Options{User: "u", Locks: []string{"l"}, Lease: time.Minute}, f)
 	done := make(chan error, 1)
 	go func() { done <- l.Lock(ctx) }()
-	testwait.Until(t, "a waiter", func() bool { return f.table.waiters("l") == 1 })
-	f.table.free("l")
+	testwait.Until(t, "a waiter", func() bool { return f.Table.Waiters("l") == 1 })
+	f.Table.Free("l")
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want %v", err, context.Canceled)
 	}
-	testwait.Until(t, "the release of the lock", func() bool { return f.table.owner("l") == "" })
+	testwait.Until(t, "the release of the lock", func() bool { return f.Table.Owner("l") == "" })
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -33,9 +34,9 @@ func TestHostWithoutNodeOpensOneConnection(t *testing.T) {
 		"the server is a node too": {isNode: true, want: 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := newFake(t, 2, nil)
+			server := fakeserver.Start(t, 2, nil)
 			var hasFailed atomic.Bool
-			server.setIntercept(func(q transport.Request, w io.Writer) bool {
+			server.SetIntercept(func(q transport.Request, w io.Writer) bool {
 				switch {
 				case q.Verb == transport.VerbLock && c.fails && !hasFailed.Load():
 					hasFailed.Store(true)
@@ -50,7 +51,7 @@ func TestHostWithoutNodeOpensOneConnection(t *testing.T) {
 				return true
 			})
 			dial := func(ctx context.Context) (net.Conn, error) {
-				nc, err := new(net.Dialer).DialContext(ctx, "unix", server.addr())
+				nc, err := new(net.Dialer).DialContext(ctx, "unix", server.Addr())
 				return distantConn{nc}, err
 			}
 			l := newLocker(t, Options{Locks: []string{"x"}, Anchors: true, Dial: dial, ConnectTries: 2, ConnectDelay: time.Millisecond})
@@ -62,7 +63,7 @@ func TestHostWithoutNodeOpensOneConnection(t *testing.T) {
 				l.sawNoNode.Store(new(time.Now().Add(-c.wait)))
 			}
 			_, err = l.Anchor(t.Context())
-			got := int(server.accepted.Load())
+			got := int(server.Accepted.Load())
 			if errors.Is(err, ErrElsewhere) == c.isNode || got != c.want {
 				t.Errorf("got %v after %d connections, want %d", err, got, c.want)
 			}

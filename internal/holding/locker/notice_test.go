@@ -9,55 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/client/lockertest"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/transport"
 )
-
-func TestNextHolderWaitsForAProgramThatWasTold(t *testing.T) {
-	t.Parallel()
-	s := lockertest.Start(t)
-	c := s.Client()
-	parent, err := locker.Acquire(t.Context(), locker.Options{Locks: []string{"guest"}, Dial: s.Dial, Guests: true, Notice: time.Minute})
-	wantError(t, "Acquire", err, nil)
-	breaker, err := locker.New(locker.Options{Locks: []string{"broken"}, Dial: s.Dial})
-	wantError(t, "New", err, nil)
-	for name, k := range map[string]struct {
-		option client.Option
-		event  func() error
-	}{
-		"broken": {event: func() error { _, err := breaker.BreakLock(t.Context()); return err }},
-		"limit":  {client.HoldLimit(50 * time.Millisecond), func() error { return nil }},
-		"guest":  {client.Ticket(parent.Ticket()), parent.Close},
-	} {
-		done := make(chan error, 1)
-		err := c.Do(t.Context(), name, func(ctx context.Context, _ *client.Hold) error {
-			go func() { done <- k.event() }()
-			<-ctx.Done()
-			wait, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-			defer cancel()
-			wantError(t, name+": during the notice", c.Do(wait, name, nothing), context.DeadlineExceeded)
-			return nil
-		}, k.option)
-		wantError(t, name+": Do", err, locker.ErrLost)
-		wantError(t, name+": the event", <-done, nil)
-		wantError(t, name+": after the release", c.Do(t.Context(), name, nothing), nil)
-	}
-}
-
-func TestProgramThatWorksOnLosesTheLockAfterItsNotice(t *testing.T) {
-	t.Parallel()
-	c := lockertest.Start(t).Client()
-	for _, notice := range []time.Duration{0, 50 * time.Millisecond} {
-		h, err := c.Lock(t.Context(), "x", client.HoldLimit(50*time.Millisecond), client.Notice(notice))
-		wantError(t, "Lock", err, nil)
-		wait, cancel := context.WithTimeout(t.Context(), 10*time.Second) // half of the default notice
-		wantError(t, "the next holder", c.Do(wait, "x", nothing), nil)
-		cancel()
-		wantError(t, "Unlock", h.Unlock(), locker.ErrLost)
-	}
-}
 
 // No notice ends an awaited hold, so its program must learn that it still has to release it.
 func TestFailedReleaseOfAnAwaitedHoldIsReported(t *testing.T) {

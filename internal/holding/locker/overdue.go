@@ -110,8 +110,8 @@ type check struct {
 	failed bool // no server has answered
 }
 
-// clusterKey is equal for Lockers that reach the same servers in the same way.
-type clusterKey struct {
+// ClusterKey is equal for Lockers that reach the same servers in the same way.
+type ClusterKey struct {
 	names string
 	tls   *tls.Config
 	creds *keys.Credentials
@@ -119,14 +119,14 @@ type clusterKey struct {
 	simulated *clienthost.Process
 }
 
-func (l *Locker) cluster() clusterKey {
+func (l *Locker) cluster() ClusterKey {
 	names := l.servers.Names()
 	slices.Sort(names)
-	return clusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds, l.opts.Simulated}
+	return ClusterKey{strings.Join(names, "\n"), l.opts.TLS, l.opts.creds, l.opts.Simulated}
 }
 
 type checkKey struct {
-	cluster  clusterKey
+	cluster  ClusterKey
 	at       endpoint
 	patience time.Duration
 }

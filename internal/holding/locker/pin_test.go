@@ -5,15 +5,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // A holder takes each renewal as the confirmation of its hook's latest result. If ConfirmPin asked the hook,
 // the answer to an older renewal would let a job run on while its lock fails over.
 func TestConfirmPinLeavesTheHookToTheRenewals(t *testing.T) {
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	pins := make(chan transport.Pin, 1)
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		switch q.Verb {
 		case transport.VerbFeatures:
 			_, _ = w.Write(transport.AppendFeatures(nil))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/seek"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -46,14 +47,14 @@ func TestRetriesAreQuickUnlessTheOptionsSayOtherwise(t *testing.T) {
 func TestClientStaysWithASlowServer(t *testing.T) {
 	t.Parallel()
 	for proto, slow := range map[int]transport.Verb{1: transport.VerbVersion, 2: transport.VerbLock} {
-		a, b := newFake(t, proto, nil), newFake(t, proto, nil)
-		a.setIntercept(func(q transport.Request, _ io.Writer) bool {
+		a, b := fakeserver.Start(t, proto, nil), fakeserver.Start(t, proto, nil)
+		a.SetIntercept(func(q transport.Request, _ io.Writer) bool {
 			if q.Verb == slow {
 				time.Sleep(3 * seek.Stagger)
 			}
 			return false
 		})
-		if err := newLocker(t, Options{}, a, b).Lock(t.Context()); err != nil || len(b.requests(transport.VerbLock)) > 0 {
+		if err := newLocker(t, Options{}, a, b).Lock(t.Context()); err != nil || len(b.Requests(transport.VerbLock)) > 0 {
 			t.Errorf("proto %d: got the error %v, or a LOCK at the second server", proto, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 )
 
 // In TestMovedToManyServers, a stopping server sends the addresses of more servers than the
@@ -30,7 +31,7 @@ func TestMovedToManyServers(t *testing.T) {
 
 // If all jobs of a farm checked the servers at the first delay, their handshakes would prolong it.
 func TestClientIsPatientWithTheNodeOfItsHost(t *testing.T) {
-	l := newLocker(t, Options{}, newFake(t, 2, nil))
+	l := newLocker(t, Options{}, fakeserver.Start(t, 2, nil))
 	for name, patient := range map[string]bool{"localhost:1751": true, "lock1:1751": false} {
 		c, err := dial(t.Context(), l.servers.first(), &l.opts)
 		if err != nil {

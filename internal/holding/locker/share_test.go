@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -15,8 +16,8 @@ import (
 func TestLockersShareConnections(t *testing.T) {
 	for _, carries := range []bool{true, false} {
 		t.Run(fmt.Sprint("streams=", carries), func(t *testing.T) {
-			f := newFake(t, 2, nil)
-			f.carries.Store(carries)
+			f := fakeserver.Start(t, 2, nil)
+			f.Carries.Store(carries)
 			var holders []*Locker
 			for i := range 100 {
 				l := newLocker(t, Options{User: fmt.Sprint("u", i), Locks: []string{fmt.Sprint("l", i)}}, f)
@@ -26,7 +27,7 @@ func TestLockersShareConnections(t *testing.T) {
 				holders = append(holders, l)
 			}
 			const most = maxUnshared + 1
-			if n := f.sockets(); carries && n > most || !carries && n < len(holders) {
+			if n := f.Sockets(); carries && n > most || !carries && n < len(holders) {
 				t.Errorf("%d holders have %d connections", len(holders), n)
 			}
 			var waiting sync.WaitGroup
@@ -40,10 +41,10 @@ func TestLockersShareConnections(t *testing.T) {
 					}
 				})
 			}
-			testwait.Until(t, "20 clients wait", func() bool { return f.table.waiters("l0") == 20 })
-			asked := len(f.requests(transport.VerbLock))
-			f.cut()
-			testwait.Until(t, "the waiters have asked again", func() bool { return len(f.requests(transport.VerbLock)) >= asked+20 })
+			testwait.Until(t, "20 clients wait", func() bool { return f.Table.Waiters("l0") == 20 })
+			asked := len(f.Requests(transport.VerbLock))
+			f.Cut()
+			testwait.Until(t, "the waiters have asked again", func() bool { return len(f.Requests(transport.VerbLock)) >= asked+20 })
 			for _, l := range holders {
 				if !l.Locked() {
 					t.Errorf("%s has lost its lock", l.User())
@@ -53,7 +54,7 @@ func TestLockersShareConnections(t *testing.T) {
 				}
 			}
 			waiting.Wait()
-			if n := f.sockets(); carries && n > most {
+			if n := f.Sockets(); carries && n > most {
 				t.Errorf("at the end, there are %d connections, want at most %d", n, most)
 			}
 		})

@@ -2,16 +2,12 @@ package locker_test
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/client"
-	"github.com/lockerd/lockerd/client/lockertest"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
@@ -66,30 +62,5 @@ func TestRequestsGetTheSameAnswersAsInPython(t *testing.T) {
 		if (err == nil) != (c.Error == "") || !strings.Contains(fmt.Sprint(err), c.Error) {
 			t.Errorf("%+v: got %v", c, err)
 		}
-	}
-}
-
-func TestReservationOfAmountsGetsANewEnd(t *testing.T) {
-	c, ctx := lockertest.Start(t).Client(), t.Context()
-	gpus, licence := client.TakeFrom("gpu", locker.Amount{Take: 2, Slots: 4}), client.TakeFrom("licence", locker.Amount{Slots: 2})
-	var r locker.Reservation
-	err := c.Reserve(ctx, "dir", 0, func(got locker.Reservation) error { r = got; return nil }, gpus, licence)
-	if err != nil || !slices.Equal(r.SlotsOf("licence"), []uint32{0}) {
-		t.Fatalf("got %+v, %v", r, err)
-	}
-	h, err := c.Lock(ctx, "gpu", gpus)
-	if err != nil || !slices.Equal(h.SlotsOf("gpu"), []uint32{2, 3}) {
-		t.Fatalf("got %v, %v; want the other two slots", h, err)
-	}
-	err = c.Extend(ctx, r.Ticket, time.Millisecond)
-	if err == nil {
-		_, err = c.Lock(ctx, "dir")
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = c.Extend(ctx, r.Ticket, time.Hour)
-	if !errors.Is(err, locker.ErrStale) {
-		t.Errorf("got %v after the end", err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/conn/clienthost"
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -111,14 +112,14 @@ func TestTryGetsPastAHungNodeOfItsHost(t *testing.T) {
 	} {
 		for _, asksFirst := range []bool{false, true} {
 			inBubble(t, func(t *testing.T) {
-				server := newVirtualFake(t, "server", nil)
+				server := fakeserver.StartVirtual(t, "server", nil)
 				o := Options{Hosts: []string{"/home", "192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: TryPatience}
-				o.Simulated = virtualHost()
+				o.Simulated = fakeserver.VirtualHost()
 				o.Simulated.Dial = func(_ context.Context, at string) (net.Conn, error) {
 					if at == "/home" {
 						return dialHome()
 					}
-					return server.ln.(*pipeListener).dial()
+					return server.DialVirtual()
 				}
 				var err error
 				if asksFirst {
@@ -143,7 +144,7 @@ func TestTryGetsPastAHungNodeOfItsHost(t *testing.T) {
 func TestQuestionsOfATryUseUpItsTime(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		o := Options{Hosts: []string{"192.0.2.1:1"}, Locks: []string{"a"}, User: "ann", Try: true, ConnectPatience: TryPatience}
-		o.Simulated = virtualHost()
+		o.Simulated = fakeserver.VirtualHost()
 		o.Simulated.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()

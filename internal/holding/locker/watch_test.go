@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testwait"
 	"github.com/lockerd/lockerd/transport"
@@ -15,9 +16,9 @@ import (
 func TestStartOfARunIsConfirmedAgainAfterAnError(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
-	f := newFake(t, 2, nil)
+	f := fakeserver.Start(t, 2, nil)
 	var renewals atomic.Int64
-	f.setIntercept(func(q transport.Request, w io.Writer) bool {
+	f.SetIntercept(func(q transport.Request, w io.Writer) bool {
 		switch {
 		case q.Verb == transport.VerbFeatures:
 			_, _ = w.Write(transport.AppendFeatures(nil))
@@ -32,7 +33,7 @@ func TestStartOfARunIsConfirmedAgainAfterAnError(t *testing.T) {
 	if err := l.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	testwait.Until(t, "the client goes on with plain pings", func() bool { return f.pings.Load() > 0 })
+	testwait.Until(t, "the client goes on with plain pings", func() bool { return f.Pings.Load() > 0 })
 	if n := renewals.Load(); n < 2 {
 		t.Errorf("got %d RENEW requests, want another one after the error", n)
 	}

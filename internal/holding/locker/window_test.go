@@ -10,13 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/test/fakeserver"
 	"github.com/lockerd/lockerd/transport"
 )
 
 // burst makes 200 tries at once through a window of 4. It returns how long they took.
 func burst(t *testing.T, dial func(context.Context) (net.Conn, error), want error) time.Duration {
 	t.Helper()
-	base, err := New(Options{Locks: []string{"a"}, User: "ann", Try: true, ConnectTries: 1, Dial: dial, Simulated: virtualHost()})
+	base, err := New(Options{Locks: []string{"a"}, User: "ann", Try: true, ConnectTries: 1, Dial: dial, Simulated: fakeserver.VirtualHost()})
 	if err != nil {
 		t.Fatal(err)
 	}
