@@ -28,9 +28,9 @@ var hiddenInputs = map[string]string{
 	"jepsen/overlay/overlay_test.go":                    "",
 	"jepsen/overlay/repeatable_test.go":                 "",
 	"jepsen/internal/run/patch_test.go":                 "",
-	"systest/election_test.go":                          "client",
+	"systest/election_test.go":                          "client internal/holding/locker",
 	"systest/planted_test.go":                           "",
-	"systest/services_test.go":                          "client client/lockertest",
+	"systest/services_test.go":                          "client client/lockertest internal/holding/locker",
 	"systest/upgrade_test.go":                           "",
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
-// Package holder cannot import package client, so it repeats these words.
+// Package holder cannot import package locker, so it repeats these words.
 func TestHolderKnowsTheClientsCauses(t *testing.T) {
 	for _, pair := range [][2]string{
 		{holder.CauseLease, locker.CauseLease},
@@ -20,7 +20,7 @@ func TestHolderKnowsTheClientsCauses(t *testing.T) {
 		{holder.CauseDrained, locker.CauseDrained},
 	} {
 		if pair[0] != pair[1] {
-			t.Errorf("package holder has the cause %q, and package client %q", pair[0], pair[1])
+			t.Errorf("package holder has the cause %q, and package locker %q", pair[0], pair[1])
 		}
 	}
 }
