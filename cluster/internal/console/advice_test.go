@@ -1,6 +1,7 @@
 package console_test
 
 import (
+	"fmt"
 	"html"
 	"os"
 	"regexp"
@@ -111,4 +112,35 @@ func TestANameThatLooksLikeAdviceStaysAsItIs(t *testing.T) {
 	s.Apply(job)
 	s.Apply(schema.Break{Locks: job.Locks, By: "use --now", Wary: true})
 	s.check("/console/lock?name=a", s.Token(keys.Operator), "broken by use --now")
+}
+
+// strand leaves the hold of a job with only a container.
+func (s site) strand(job schema.Acquire) schema.Fence {
+	job.Autounlock = true
+	fence := s.Apply(job).Fence
+	s.Apply(schema.NoteOutside{Owner: job.Owner, Fence: fence, Turn: 1, Text: "container db"})
+	s.Apply(schema.ProcessGone{Process: job.Process, Fences: []schema.Fence{fence}})
+	return fence
+}
+
+func TestAStuckJobNamesItsButton(t *testing.T) {
+	s := serve(t)
+	s.strand(jobWithNotice("a"))
+	s.check("/console/jobs", s.Token(keys.Operator), "container db may still run", "and then press Break now", "!--now")
+}
+
+// The table refuses a plain break of these holds, in words for lockctl.
+func TestOutcomeOfARefusedBreakSaysWhatHelps(t *testing.T) {
+	s := serve(t)
+	saved := s.Apply(jobWithNotice("saved")).Fence
+	s.Apply(schema.Suspend{Fence: saved, By: "root", Context: "job.ckpt", ContextID: "1"})
+	for lock, c := range map[string]struct {
+		fence schema.Fence
+		want  string
+	}{
+		"stranded": {s.strand(jobWithNotice("stranded")), "and then press Break now"},
+		"saved":    {saved, "may still run on w1: press Break again later"},
+	} {
+		s.check(fmt.Sprintf("/console/outcome?of=break&name=%s&id=%d", lock, c.fence), s.Token(keys.Operator), "stuck", c.want, "!--now")
+	}
 }

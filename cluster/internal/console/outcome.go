@@ -117,7 +117,14 @@ func (c *Console) isConnected(ctx context.Context, sight access.Sight, host stri
 
 func stillHeld(name string, h api.Hold) outcome {
 	e := h.Ending
-	if e == nil || e.Cause != schema.CauseBroken.String() {
+	isBroken := e != nil && e.Cause == schema.CauseBroken.String()
+	switch {
+	case isBroken:
+	case h.Stranded: // the table refuses a plain break in this case and in the next
+		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h), true))
+	case h.Suspended != nil && h.Suspended.Ending:
+		return outcomeOf(stuck, "%s is still held, because its saved job may still run on %s: press Break again later.", name, explain.Name(h.Host))
+	default:
 		return outcomeOf(untouched, "%s is still held, and is not broken: press its button again.", name)
 	}
 	left := e.Left

@@ -41,6 +41,7 @@ func eachActionKeepsItsResultInView(b *tab) {
 	b.await("(operator)")
 	eval[bool](b, `document.querySelector(".action").dataset.body = "{}", true`)
 	b.press("Break now lock00")
+	b.awaitResult("lock00 is still held, and is not broken: press its button again. (") // with the refusal
 	b.press("Break now lock01")
 	b.awaitResult("lock01 is free; its job has not reported an end")
 	eval[bool](b, "scrollTo(0, 500), true")

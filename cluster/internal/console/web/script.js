@@ -193,10 +193,10 @@ async function act({ path, body, question, subject, title, outcome, done, asksRe
 	report(result, "sending", "The request is under way.");
 	$("results").scrollTop = 0;
 	const { status, error } = await send(path, body);
-	const isRefused = [400, 401, 403].includes(status);
+	const isDenied = [401, 403].includes(status);
 	result.error = error;
-	if (outcome && !isRefused) report(result, "pending", result.text); // the cluster's state tells the rest, also after a lost answer
-	else if (error) report(result, "failed", error.replace(/(add|use) --now/, "press Break now"));
+	if (outcome && !isDenied) report(result, "pending", result.text); // the cluster's state tells the rest, also after a refusal or a lost answer
+	else if (error) report(result, "failed", error);
 	else report(result, "done", done);
 	refresh();
 	follow();
