@@ -93,7 +93,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 	words, err := getopt.Parse(fs, args, true)
 	switch {
 	case err != nil:
-		return misuse(stderr, "%v", err)
+		return misuse(stderr, "%w", err)
 	case o.help:
 		fmt.Fprint(stdout, helpHead, flaghelp.Text(fs, 80), helpTail)
 		return exitOK

@@ -188,7 +188,7 @@ func parse(args []string) (*options, error) {
 		case "help":
 			o.help = true
 		default:
-			return nil, fmt.Errorf("unknown option %s%s", arg, suggest.Hint("--"+name, []string{"--cd", "--shell", "--show", "--no-show", "--version", "--help"}))
+			return nil, suggest.Add(fmt.Errorf("unknown option %s", arg), "--"+name, []string{"--cd", "--shell", "--show", "--no-show", "--version", "--help"})
 		}
 		if given {
 			return nil, fmt.Errorf("option --%s takes no value", name)

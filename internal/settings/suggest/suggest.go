@@ -2,11 +2,10 @@
 package suggest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 )
-
-const question = "; did you mean "
 
 // Hint returns "; did you mean WORD?", for the end of a message. WORD is the known word that is
 // closest to the typed word. If no word is close, Hint returns "". The known words must be safe to
@@ -25,12 +24,26 @@ func Hint(typed string, known []string) string {
 	if best == "" {
 		return ""
 	}
-	return question + best + "?"
+	return "; did you mean " + best + "?"
 }
 
-// Or appends general advice to an error, unless the error already has a [Hint].
+// hinted is an error whose text ends in a [Hint].
+type hinted struct{ error }
+
+func (h hinted) Unwrap() error { return h.error }
+
+// Add appends the [Hint] to an error, if there is one.
+func Add(err error, typed string, known []string) error {
+	hint := Hint(typed, known)
+	if hint == "" {
+		return err
+	}
+	return hinted{fmt.Errorf("%w%s", err, hint)}
+}
+
+// Or appends general advice to an error, unless [Add] has given it a hint.
 func Or(err error, advice string) error {
-	if strings.Contains(err.Error(), question) {
+	if errors.As(err, new(hinted)) {
 		return err
 	}
 	return fmt.Errorf("%w%s", err, advice)

@@ -33,3 +33,31 @@ func TestMessagesAdviseToBreakOnlyOneHold(t *testing.T) {
 		t.Fatalf("found %d messages that advise a break, error %v", found, err)
 	}
 }
+
+// A reworded message must not change what a program does, and a user's name in a message must not either.
+func TestNoProgramSearchesTheTextOfAnError(t *testing.T) {
+	testenv.Sequential(t)
+	excused := map[string]string{
+		"cluster/internal/access/agents.go":     "the refusal comes from another node as mere text",
+		"cluster/internal/diskwatch/compact.go": "the error of package raft has no type",
+		"cluster/internal/gossip/gossip.go":     "package memberlist does not wrap the error",
+	}
+	search := regexp.MustCompile(`(?:strings\.(?:Contains|Has|Cut|Index)\w*|\.(?:Match|Find)\w*)\([\w.]+\.Error\(\).*`)
+	harness := regexp.MustCompile(`^(?:bench|jepsen|systest|internal/test)/|_test\.go$`)
+	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || isHidden(d) || !strings.HasSuffix(path, ".go") || harness.MatchString(path) {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		if found := search.Find(source); found != nil {
+			if excused[path] == "" {
+				t.Errorf("%s: give the error a type, in place of %s", path, found)
+			}
+			delete(excused, path)
+		}
+		return err
+	})
+	if err != nil || len(excused) > 0 {
+		t.Fatalf("found no search in %v, error %v", excused, err)
+	}
+}

@@ -12,11 +12,12 @@ import (
 
 // advise adds advice to an error of getopt. The users of etcdctl lock expect --ttl.
 func advise(err error, args []string) error {
-	missing := missingFlockOption(err, args)
+	unknown, _ := errors.AsType[getopt.NameError](err) // other errors leave the name empty
+	missing := missingFlockOption(unknown.Name, args)
 	if missing != nil {
 		return missing
 	}
-	if strings.HasPrefix(err.Error(), "unknown option --ttl") {
+	if strings.HasPrefix(unknown.Name, "ttl") {
 		return errors.New("there is no --ttl, because a lock lasts as long as its job; use --lease for a TTL that lockersh renews, --failover to free the lock of a dead host, or --hold to limit the job")
 	}
 	return suggest.Or(err, ", see lockersh -h")
