@@ -53,7 +53,7 @@ func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 			list = append(list, liveness.Hold{Process: h.Process, Fence: h.Fence})
 		}
 		for _, w := range waits {
-			list = append(list, liveness.Hold{Process: w.Request.Process, Ticket: w.Ticket})
+			list = append(list, liveness.Hold{Process: w.Request.Process, QueueNumber: w.QueueNumber})
 		}
 	})
 	if err != nil {
@@ -69,7 +69,7 @@ func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 		case c.Fence != 0:
 			gone.Fences = append(gone.Fences, c.Fence)
 		default:
-			gone.Tickets = append(gone.Tickets, c.Ticket)
+			gone.QueueNumbers = append(gone.QueueNumbers, c.QueueNumber)
 		}
 	}
 	gone.Fences, err = n.unanchored(ctx, gone.Fences)
@@ -78,7 +78,7 @@ func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 		spared, err = n.server.askSpared(ctx, sparedQuery{Fences: gone.Fences})
 		gone.Fences = without(gone.Fences, spared)
 	}
-	if err != nil || len(gone.Fences)+len(gone.Tickets) == 0 {
+	if err != nil || len(gone.Fences)+len(gone.QueueNumbers) == 0 {
 		return err
 	}
 	gone.Unwatched = gone.Unwatched || n.liveness.LacksAnchor(gone.Fences)

@@ -339,8 +339,8 @@ func TestWaiterKeepsItsPlaceWhileDisksAreFull(t *testing.T) {
 		c.kill("agent1")
 
 		again, told := ask(lead, bob, schema.Queued)
-		if again.Ticket != first.Ticket {
-			t.Errorf("got ticket %d, want %d as before", again.Ticket, first.Ticket)
+		if again.QueueNumber != first.QueueNumber {
+			t.Errorf("got ticket %d, want %d as before", again.QueueNumber, first.QueueNumber)
 		}
 		if res, _ := ask(lead, amy, schema.Granted); res.Fence != held.Fence {
 			t.Errorf("got fence %d, want %d as before", res.Fence, held.Fence)

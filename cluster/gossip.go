@@ -59,7 +59,7 @@ func (lead *leaderTerm) isNews(gone schema.ProcessGone) (news bool) {
 	lead.replica.View(func(m *fsm.View) {
 		holds, waits := m.ByProcess(gone.Process.Host, gone.Process.PID)
 		news = slices.ContainsFunc(holds, func(h *schema.Hold) bool { return slices.Contains(gone.Fences, h.Fence) }) ||
-			slices.ContainsFunc(waits, func(w *schema.Wait) bool { return slices.Contains(gone.Tickets, w.Ticket) })
+			slices.ContainsFunc(waits, func(w *schema.Wait) bool { return slices.Contains(gone.QueueNumbers, w.QueueNumber) })
 	})
 	return news
 }

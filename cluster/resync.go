@@ -97,10 +97,10 @@ func (rs *resync) reloadOwned(ctx context.Context) error {
 	if rs.cfg.Processes == nil {
 		return nil
 	}
-	fences, tickets := rs.liveness.Known()
+	fences, queueNumbers := rs.liveness.Known()
 	list, err := rs.table.Owned(ctx, rs.liveness.Place())
 	if err == nil {
-		rs.liveness.Adopt(list, fences, tickets)
+		rs.liveness.Adopt(list, fences, queueNumbers)
 	}
 	return err
 }

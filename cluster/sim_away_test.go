@@ -41,7 +41,7 @@ func TestSimulatedDeadWaiterBlocksNobody(t *testing.T) {
 				}
 				leader = s.leader()
 				table := s.table(ctx, leader, func(table schema.Table) bool { return len(table.Away) > 0 })
-				if !table.Away[table.Waits[0].Ticket] || table.Away[table.Waits[1].Ticket] != tc.all {
+				if !table.Away[table.Waits[0].QueueNumber] || table.Away[table.Waits[1].QueueNumber] != tc.all {
 					t.Errorf("got passed-over tickets %v, want those of dead nodes", table.Away)
 				}
 				next := "cat"

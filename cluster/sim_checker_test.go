@@ -14,19 +14,19 @@ import (
 // grant is a hold as its client knows it. It begins when the client is told of the grant. It
 // ends when the client asks for the release, or is told that the hold has ended.
 type grant struct {
-	fence   schema.Fence
-	ticket  schema.Ticket // the ticket of the wait before the grant, if known
-	who     string
-	locks   []string
-	mode    schema.Mode
-	slots   uint32
-	limit   time.Duration
-	asked   time.Time // the time of the first request
-	held    bool
-	mayLose string // why the hold may end before its owner releases it; empty if it may not
-	lost    bool
-	leaving bool     // the client has asked for the release
-	suspect []string // facts that can be true only if this hold had already ended
+	fence       schema.Fence
+	queueNumber schema.QueueNumber // the ticket of the wait before the grant, if known
+	who         string
+	locks       []string
+	mode        schema.Mode
+	slots       uint32
+	limit       time.Duration
+	asked       time.Time // the time of the first request
+	held        bool
+	mayLose     string // why the hold may end before its owner releases it; empty if it may not
+	lost        bool
+	leaving     bool     // the client has asked for the release
+	suspect     []string // facts that can be true only if this hold had already ended
 }
 
 // checker looks at the answers and events that clients get. It reports those that a correct
@@ -39,15 +39,15 @@ type checker struct {
 	byFence map[schema.Fence]*grant
 	list    []*grant
 	bad     int
-	away    map[schema.Ticket][]awaySpan // when the node of a waiter was disconnected
-	ended   map[string]schema.Fence      // by lock: the fence of the latest exclusive hold that a client has asked to release
+	away    map[schema.QueueNumber][]awaySpan // when the node of a waiter was disconnected
+	ended   map[string]schema.Fence           // by lock: the fence of the latest exclusive hold that a client has asked to release
 	count   map[string]int
 }
 
 func newChecker(t *testing.T, seed uint64) *checker {
 	return &checker{
 		t: t, seed: seed, stop: make(chan struct{}),
-		byFence: make(map[schema.Fence]*grant), away: make(map[schema.Ticket][]awaySpan), ended: make(map[string]schema.Fence), count: make(map[string]int),
+		byFence: make(map[schema.Fence]*grant), away: make(map[schema.QueueNumber][]awaySpan), ended: make(map[string]schema.Fence), count: make(map[string]int),
 	}
 }
 
@@ -57,19 +57,19 @@ type awaySpan struct{ from, to schema.Fence }
 
 // watch reads a node's events until they end, and notes which waiters may be passed over.
 func (c *checker) watch(events <-chan schema.Event) {
-	last, open := schema.Fence(0), make(map[schema.Ticket]int)
+	last, open := schema.Fence(0), make(map[schema.QueueNumber]int)
 	for e := range events {
 		c.mu.Lock()
 		switch e.Kind {
 		case schema.EventGranted:
 			last = e.Fence
 		case schema.EventAway:
-			open[e.Ticket] = len(c.away[e.Ticket])
-			c.away[e.Ticket] = append(c.away[e.Ticket], awaySpan{from: last, to: math.MaxUint64})
+			open[e.QueueNumber] = len(c.away[e.QueueNumber])
+			c.away[e.QueueNumber] = append(c.away[e.QueueNumber], awaySpan{from: last, to: math.MaxUint64})
 		case schema.EventBack:
-			if i, ok := open[e.Ticket]; ok {
-				c.away[e.Ticket][i].to = last
-				delete(open, e.Ticket)
+			if i, ok := open[e.QueueNumber]; ok {
+				c.away[e.QueueNumber][i].to = last
+				delete(open, e.QueueNumber)
 			}
 		}
 		c.mu.Unlock()
@@ -77,7 +77,7 @@ func (c *checker) watch(events <-chan schema.Event) {
 }
 
 // passed reports whether a ticket could be passed over when fence f was granted.
-func (c *checker) passed(t schema.Ticket, f schema.Fence) bool {
+func (c *checker) passed(t schema.QueueNumber, f schema.Fence) bool {
 	return slices.ContainsFunc(c.away[t], func(s awaySpan) bool { return f > s.from && f <= s.to })
 }
 
@@ -116,7 +116,7 @@ func overlap(a, b *grant) string {
 
 // told notes that a client was told of a grant, and returns the grant. The client may be told
 // of the same grant again, if it repeats its request.
-func (c *checker) told(who string, a schema.Acquire, asked time.Time, fence schema.Fence, ticket schema.Ticket, locks []string) *grant {
+func (c *checker) told(who string, a schema.Acquire, asked time.Time, fence schema.Fence, queueNumber schema.QueueNumber, locks []string) *grant {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.count["granted"]++
@@ -128,7 +128,7 @@ func (c *checker) told(who string, a schema.Acquire, asked time.Time, fence sche
 		return g
 	}
 	g := &grant{
-		fence: fence, ticket: ticket, who: who, locks: locks, mode: a.Mode, slots: a.Slots,
+		fence: fence, queueNumber: queueNumber, who: who, locks: locks, mode: a.Mode, slots: a.Slots,
 		limit: time.Duration(a.Limit) * time.Millisecond, asked: asked, held: true,
 	}
 	if fence == 0 || len(locks) == 0 || a.Choice == schema.All && len(locks) != len(a.Locks) || a.Choice == schema.Any && len(locks) != 1 {
@@ -269,15 +269,15 @@ func (c *checker) conclude() {
 		if len(g.suspect) > 0 && g.mayLose == "" {
 			c.errorf("%s had fence %d of %v, which only its owner may end, but %v", g.who, g.fence, g.locks, g.suspect)
 		}
-		if g.ticket == 0 || g.mode != schema.Exclusive || len(g.locks) != 1 {
+		if g.queueNumber == 0 || g.mode != schema.Exclusive || len(g.locks) != 1 {
 			continue
 		}
 		// Exclusive waiters get a lock in the order of their tickets, while their nodes are
 		// connected.
 		for _, b := range before[g.locks[0]] {
-			if b.ticket > g.ticket && !c.passed(g.ticket, b.fence) {
-				c.errorf("%s: ticket %d got fence %d, but the later ticket %d got the lock before it, with fence %d", g.locks[0], g.ticket, g.fence, b.ticket, b.fence)
-			} else if b.ticket > g.ticket {
+			if b.queueNumber > g.queueNumber && !c.passed(g.queueNumber, b.fence) {
+				c.errorf("%s: ticket %d got fence %d, but the later ticket %d got the lock before it, with fence %d", g.locks[0], g.queueNumber, g.fence, b.queueNumber, b.fence)
+			} else if b.queueNumber > g.queueNumber {
 				c.count["passed"]++
 			}
 		}

@@ -48,7 +48,7 @@ func (r *simRequest) notify(e schema.Event) {
 			chk.fail("%s by %s: got a second grant, with fence %d", r.who, r.node.Name(), e.Fence)
 		}
 		r.granted, r.waiting = true, false
-		r.g = chk.told(r.who, r.a, r.asked, e.Fence, e.Ticket, e.Locks)
+		r.g = chk.told(r.who, r.a, r.asked, e.Fence, e.QueueNumber, e.Locks)
 	case schema.EventWithdrawn:
 		if r.granted {
 			chk.fail("%s by %s: withdrawn after its grant", r.who, r.node.Name())

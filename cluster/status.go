@@ -89,7 +89,7 @@ func (srv *server) describe(s *api.Status, f *health.Facts) {
 		c := m.Counts()
 		s.Counts = &api.TableCounts{
 			Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Nodes: c.Nodes,
-			Fence: uint64(c.Fence), Ticket: uint64(c.Ticket), Floor: c.Floor,
+			Fence: uint64(c.Fence), Ticket: uint64(c.QueueNumber), Floor: c.Floor,
 			Orders: c.Orders, OrdersEnded: make(map[string]uint64),
 		}
 		for reason := schema.OrderThawed; int(reason) < len(c.Ended); reason++ {

@@ -19,13 +19,13 @@ func sampleTable(t *testing.T) *Machine {
 		schema.Acquire{Owner: "ann", Locks: []string{"a"}, Limit: 100, Process: auto, Autounlock: true},                           // fence 1
 		schema.Acquire{Owner: "ann", Locks: []string{"b"}, Limit: 200},                                                            // fence 2
 		schema.Acquire{Owner: "ann", Locks: []string{"c"}, Lease: 300},                                                            // fence 3
-		schema.Acquire{Owner: "bob", Locks: []string{"a", "b"}, Choice: schema.All, Block: true, Process: auto, Autounlock: true}, // ticket 1
-		schema.Acquire{Owner: "cat", Locks: []string{"a"}, Block: true},                                                           // ticket 2
+		schema.Acquire{Owner: "bob", Locks: []string{"a", "b"}, Choice: schema.All, Block: true, Process: auto, Autounlock: true}, // queue number 1
+		schema.Acquire{Owner: "cat", Locks: []string{"a"}, Block: true},                                                           // queue number 2
 		schema.Acquire{Owner: "ann", Locks: []string{"s"}, Mode: schema.Slots, Slots: 2},                                          // fence 4
 		schema.Acquire{Owner: "bob", Locks: []string{"s"}, Mode: schema.Slots, Slots: 2},                                          // fence 5
 		schema.Acquire{Owner: "ann", Locks: []string{"crowd"}},                                                                    // fence 6
 		schema.Acquire{Owner: "bob", Locks: []string{"free"}, Process: schema.Process{Host: "h2", PID: 2}, Autounlock: true},      // fence 7
-		schema.Acquire{Owner: "dan", ID: schema.RequestID{1}, Locks: []string{"a"}, Block: true, Process: auto, Autounlock: true}, // ticket 3
+		schema.Acquire{Owner: "dan", ID: schema.RequestID{1}, Locks: []string{"a"}, Block: true, Process: auto, Autounlock: true}, // queue number 3
 		schema.Acquire{Owner: "dan", ID: schema.RequestID{2}, Turn: 2, Locks: []string{"free"}, Process: auto, Autounlock: true},  // busy
 		schema.Release{Owner: "eve", ID: schema.RequestID{3}, Locks: []string{"a"}},
 		schema.RemoveServer{ID: "6f0c", Name: "n2", Addr: "h2:1753"},
@@ -49,7 +49,7 @@ func sampleTable(t *testing.T) *Machine {
 // other tests rely on Check.
 func TestCheckFindsDamagedTables(t *testing.T) {
 	hold := func(m *Machine, f schema.Fence) *claim { return m.holds.byKey.get(uint64(f)) }
-	wait := func(m *Machine, n schema.Ticket) *claim { return m.waits.byKey.get(uint64(n)) }
+	wait := func(m *Machine, n schema.QueueNumber) *claim { return m.waits.byKey.get(uint64(n)) }
 	editHold := func(m *Machine, f schema.Fence, edit func(*schema.Hold)) {
 		c := hold(m, f)
 		h := *c.hold
@@ -57,7 +57,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		c.hold = &h
 		m.holds.set(c.pos, &h)
 	}
-	editWait := func(m *Machine, n schema.Ticket, edit func(*schema.Wait)) {
+	editWait := func(m *Machine, n schema.QueueNumber, edit func(*schema.Wait)) {
 		c := wait(m, n)
 		w := *c.wait
 		edit(&w)
@@ -79,7 +79,9 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I10: answer 2", func(m *Machine) { m.sessions[0].floor = 3 }},
 		{"is out of order", func(m *Machine) { a := m.sessions[0].answers; a[0], a[1] = a[1], a[0] }},
 		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &schema.Result{Code: schema.Granted, Fence: 9} }},
-		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &schema.Result{Code: schema.Queued, Ticket: 9} }},
+		{"out of date", func(m *Machine) {
+			m.sessions[0].answers[0].result = &schema.Result{Code: schema.Queued, QueueNumber: 9}
+		}},
 		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &schema.Result{} }},
 		{"out of date", func(m *Machine) { m.sessions[0].answers[0].result = &schema.Result{Fence: 9} }},
 		{"out of date", func(m *Machine) {
@@ -90,18 +92,18 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I8: the list of holds", func(m *Machine) { h := *hold(m, 1).hold; m.holds.set(0, &h) }},
 		{"I8: the list of waits", func(m *Machine) { w := *wait(m, 1).wait; m.waits.set(0, &w) }},
 		{"I2: fence 7", func(m *Machine) { m.fence = 6 }},
-		{"I2: ticket", func(m *Machine) { m.ticket = 2 }},
+		{"I2: queue number", func(m *Machine) { m.queueNumber = 2 }},
 		{"I7: fence", func(m *Machine) { m.now = 9 }},
-		{"I7: ticket", func(m *Machine) { editWait(m, 1, func(w *schema.Wait) { w.Since = 11 }) }},
+		{"I7: queue number", func(m *Machine) { editWait(m, 1, func(w *schema.Wait) { w.Since = 11 }) }},
 		{"I6: fence 1: slots mode", func(m *Machine) { editHold(m, 1, func(h *schema.Hold) { h.Mode = schema.Slots }) }},
-		{"I6: ticket 1 waits, but", func(m *Machine) { editWait(m, 1, func(w *schema.Wait) { w.Request.Block = false }) }},
-		{"I6: ticket 1: slots mode", func(m *Machine) { editWait(m, 1, func(w *schema.Wait) { w.Request.Mode = schema.Slots }) }},
-		{"I4: ticket 1 could be granted", func(m *Machine) {
+		{"I6: queue number 1 waits, but", func(m *Machine) { editWait(m, 1, func(w *schema.Wait) { w.Request.Block = false }) }},
+		{"I6: queue number 1: slots mode", func(m *Machine) { editWait(m, 1, func(w *schema.Wait) { w.Request.Mode = schema.Slots }) }},
+		{"I4: queue number 1 could be granted", func(m *Machine) {
 			editHold(m, 1, func(h *schema.Hold) { h.Mode = schema.Shared })
 			editWait(m, 1, func(w *schema.Wait) { w.Request.Mode, w.Request.Choice = schema.Shared, schema.Any })
 		}},
-		{"I7: ticket 1 has a deadline", func(m *Machine) { wait(m, 1).timer = 0 }},
-		{"I10: ticket", func(m *Machine) { m.sessions = m.sessions[:1] }},
+		{"I7: queue number 1 has a deadline", func(m *Machine) { wait(m, 1).timer = 0 }},
+		{"I10: queue number", func(m *Machine) { m.sessions = m.sessions[:1] }},
 		{"is missing from its node", func(m *Machine) { delete(m.sessions[1].waits, 1) }},
 		{"I6: a claim has 1 seats for", func(m *Machine) { wait(m, 1).several = wait(m, 1).seats()[:1] }},
 		{"I6: a seat for \"b\" belongs to another", func(m *Machine) { wait(m, 1).seats()[1].lock = m.locks.get("a") }},
@@ -146,8 +148,8 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I11: there are 2 turns for 3 claimants", func(m *Machine) { m.turns.live[claimant{}] = 9 }},
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 9 }},
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 11 }},
-		{"I12: ticket 1: set aside is", func(m *Machine) { m.sessions[1].node.Away = true }},
-		{"I12: ticket 1: set aside is", func(m *Machine) {
+		{"I12: queue number 1: set aside is", func(m *Machine) { m.sessions[1].node.Away = true }},
+		{"I12: queue number 1: set aside is", func(m *Machine) {
 			m.waits.claims[0].wait.Request.Process.Host = "h"
 			m.pauses = schema.Pauses{{Pause: schema.Pause{Scope: schema.ScopeHost, Name: "h"}}}
 		}},
@@ -158,7 +160,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I20: there are too many pauses", func(m *Machine) { m.pauses = make(schema.Pauses, schema.MaxPrefixes+1) }},
 		{"I20: the table should have settled", func(m *Machine) { m.format, m.settled = schema.FormatPauses, m.now }},
 		{"I20: a counter is below the floor", func(m *Machine) { m.format, m.floor = schema.FormatPauses, 1<<30 }},
-		{"I12: ticket 1: set aside is", func(m *Machine) { wait(m, 1).setAside() }},
+		{"I12: queue number 1: set aside is", func(m *Machine) { wait(m, 1).setAside() }},
 		{"I7: fence 1 should have ended", func(m *Machine) { m.now = 111 }},
 		{"I7: the deadlines are out of order", func(m *Machine) { m.deadlines.swap(0, 1) }},
 		{"I7: 4 deadlines", func(m *Machine) { m.deadlines = append(m.deadlines, timer{}) }},

@@ -13,20 +13,20 @@ import (
 const maxSurvey = 8 * maxSearch
 
 // waiterOf returns the waiter that has been told of the deadlock.
-func waiterOf(c *schema.Cycle) schema.Ticket { return c.Links[0].Ticket }
+func waiterOf(c *schema.Cycle) schema.QueueNumber { return c.Links[0].QueueNumber }
 
 func byWaiter(a, b *schema.Cycle) int { return cmp.Compare(waiterOf(a), waiterOf(b)) }
 
 // Deadlocks returns the known deadlocks whose holds and waiters are all still in the table.
 func (m *View) Deadlocks() []*schema.Cycle {
 	ended := func(l schema.Link) bool {
-		return m.waits.byKey.get(uint64(l.Ticket)) == nil || l.Outer != 0 && m.Hold(l.Outer) == nil
+		return m.waits.byKey.get(uint64(l.QueueNumber)) == nil || l.Outer != 0 && m.Hold(l.Outer) == nil
 	}
 	return slices.DeleteFunc(m.finder().sortedCycles(), func(c *schema.Cycle) bool { return slices.ContainsFunc(c.Links, ended) })
 }
 
 // Warned reports whether a waiter has been told that it is part of a deadlock.
-func (m *View) Warned(t schema.Ticket) bool { return m.deadlocks.cycles[t] != nil }
+func (m *View) Warned(t schema.QueueNumber) bool { return m.deadlocks.cycles[t] != nil }
 
 // DeadlocksChanged reports whether a [schema.FindDeadlocks] would change the table.
 func (m *View) DeadlocksChanged() bool {
@@ -50,7 +50,7 @@ func (dl finder) noteCycle(c schema.Cycle) {
 }
 
 func (m *Machine) findDeadlocks() schema.Result {
-	found := make(map[schema.Ticket]*schema.Cycle)
+	found := make(map[schema.QueueNumber]*schema.Cycle)
 	for _, c := range m.untangleAll(m.finder().survey()) {
 		if found[waiterOf(c)] = c; !m.Warned(waiterOf(c)) {
 			e := m.waitEvent(schema.EventDeadlock, m.waits.byKey.get(uint64(waiterOf(c))).wait)
@@ -86,12 +86,12 @@ func (dl finder) survey() (list []*schema.Cycle) {
 // may give up then, and one is enough to end a cycle.
 func (dl finder) byNeedToKnow(a, b *schema.Wait) int {
 	weight := func(w *schema.Wait) byte {
-		return wire.FlagIf(dl.table.Warned(w.Ticket), 2) | wire.FlagIf(w.Request.NoDeadlock, 1)
+		return wire.FlagIf(dl.table.Warned(w.QueueNumber), 2) | wire.FlagIf(w.Request.NoDeadlock, 1)
 	}
-	return cmp.Or(cmp.Compare(weight(a), weight(b)), cmp.Compare(a.Ticket, b.Ticket))
+	return cmp.Or(cmp.Compare(weight(a), weight(b)), cmp.Compare(a.QueueNumber, b.QueueNumber))
 }
 
-// suspects returns the waiters inside holds whose locks have waiters, sorted by ticket. Every cycle
+// suspects returns the waiters inside holds whose locks have waiters, sorted by queue number. Every cycle
 // has such a waiter.
 func (dl finder) suspects() (list []*claim) {
 	wanted := func(s seat) bool { return s.lock.waiting() > 0 }
@@ -144,12 +144,12 @@ func knots(steps []*step) (list [][]*step) {
 func (m *Machine) checkCycles() error {
 	for _, c := range m.finder().sortedCycles() {
 		for i, l := range c.Links {
-			w := m.waits.byKey.get(uint64(l.Ticket))
-			neverIssued := l.Ticket > m.ticket || l.Outer > m.fence
+			w := m.waits.byKey.get(uint64(l.QueueNumber))
+			neverIssued := l.QueueNumber > m.queueNumber || l.Outer > m.fence
 			ownWaiterGone := w == nil && i == 0
 			unknownLock := w != nil && l.Lock >= len(w.seats())
 			if neverIssued || ownWaiterGone || unknownLock {
-				return fmt.Errorf("I8: the deadlock of ticket %d names a claim or a lock that does not exist", waiterOf(c))
+				return fmt.Errorf("I8: the deadlock of queue number %d names a claim or a lock that does not exist", waiterOf(c))
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func (m *Machine) checkCycles() error {
 
 // readKnownCycles reads the deadlocks of a snapshot, after its waiters.
 func readKnownCycles(r *wire.Reader, m *Machine) {
-	last := schema.Ticket(0)
+	last := schema.QueueNumber(0)
 	for range r.Count(len(m.waits.claims), 6, "deadlocks") {
 		c := schema.ReadCycle(r)
 		if len(c.Links) == 0 || waiterOf(c) <= last {

@@ -50,17 +50,17 @@ func TestHeapsAreSorted(t *testing.T) {
 	}
 
 	var q heap[candidate]
-	var tickets, got []schema.Ticket
+	var queueNumbers, got []schema.QueueNumber
 	for range 1000 {
-		n := schema.Ticket(r.Intn(700))
-		tickets = append(tickets, n)
-		q.push(candidate{rank: schema.Rank{Ticket: n}})
+		n := schema.QueueNumber(r.Intn(700))
+		queueNumbers = append(queueNumbers, n)
+		q.push(candidate{rank: schema.Rank{QueueNumber: n}})
 	}
 	for len(q) > 0 {
-		got = append(got, q.remove(0).rank.Ticket)
+		got = append(got, q.remove(0).rank.QueueNumber)
 	}
-	slices.Sort(tickets)
-	if !slices.Equal(got, tickets) {
-		t.Error("the candidates are not sorted by ticket")
+	slices.Sort(queueNumbers)
+	if !slices.Equal(got, queueNumbers) {
+		t.Error("the candidates are not sorted by queue number")
 	}
 }

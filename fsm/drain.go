@@ -91,8 +91,8 @@ func (m *View) heldBackByDrain(a *schema.Acquire) bool {
 	return len(m.pauses) > 0 && drains{m.format, m.pauses, m.sites}.holdBack(a, m.runningJob)
 }
 
-// Spares reports whether no drain holds back the waiter with this ticket.
-func (m *View) Spares(t schema.Ticket) bool {
+// Spares reports whether no drain holds back the waiter with this queue number.
+func (m *View) Spares(t schema.QueueNumber) bool {
 	c := m.waits.byKey.get(uint64(t))
 	return c != nil && !m.heldBackByDrain(&c.wait.Request)
 }

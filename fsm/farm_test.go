@@ -173,7 +173,7 @@ func (f *farm) finish() (cancelled bool) {
 			f.t.Fatalf("no job can end, and the table sees no deadlock:\n%s", f.describe())
 		}
 		f.seen["deadlock"]++
-		f.do(schema.Cancel{Tickets: []schema.Ticket{waiterOf(cycles[0])}, By: "root"})
+		f.do(schema.Cancel{QueueNumbers: []schema.QueueNumber{waiterOf(cycles[0])}, By: "root"})
 		cancelled = true
 	}
 	return cancelled

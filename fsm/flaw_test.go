@@ -86,12 +86,14 @@ func TestOnlyTablesWithTwoHoldersAreRefused(t *testing.T) {
 		opens  bool
 		damage func(*Machine)
 	}{
-		{"I4: ticket 1 could be granted", true, func(m *Machine) { m.Hold(plain).Locks = []string{"b"} }},
-		{"I7: ticket 1", true, func(m *Machine) { m.OldestWait().Since += 1000 }},
-		{"I10: ticket 1", true, func(m *Machine) { m.OldestWait().Ask = schema.Ask{Node: 7, Seq: 1} }},
+		{"I4: queue number 1 could be granted", true, func(m *Machine) { m.Hold(plain).Locks = []string{"b"} }},
+		{"I7: queue number 1", true, func(m *Machine) { m.OldestWait().Since += 1000 }},
+		{"I10: queue number 1", true, func(m *Machine) { m.OldestWait().Ask = schema.Ask{Node: 7, Seq: 1} }},
 		{"owner: 200000 is more", true, func(m *Machine) { m.Hold(plain).Owner = strings.Repeat("x", 200_000) }},
 		{"control characters", true, func(m *Machine) { m.Hold(plain).Command = "a\nb" }},
-		{"I8: the deadlock", true, func(m *Machine) { m.deadlocks.cycles[1] = &schema.Cycle{Links: []schema.Link{{Outer: 99, Ticket: 1}}} }},
+		{"I8: the deadlock", true, func(m *Machine) {
+			m.deadlocks.cycles[1] = &schema.Cycle{Links: []schema.Link{{Outer: 99, QueueNumber: 1}}}
+		}},
 		{"I1:", false, func(m *Machine) { m.Hold(plain).Locks = []string{"p"} }}, // behind a waiter that could be granted
 		{"I1:", false, func(m *Machine) { m.Hold(slot).Detail.Numbers = m.Hold(otherSlot).Detail.Numbers }},
 		{"I2:", false, func(m *Machine) { m.fence-- }},

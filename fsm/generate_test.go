@@ -220,7 +220,7 @@ func (s *script) plainCommand() schema.Command {
 		c := schema.ProcessGone{Process: s.process()}
 		for range s.next(6) {
 			c.Fences = append(c.Fences, schema.Fence(s.next(60)))
-			c.Tickets = append(c.Tickets, schema.Ticket(s.next(60)))
+			c.QueueNumbers = append(c.QueueNumbers, schema.QueueNumber(s.next(60)))
 		}
 		return c
 	case 12:

@@ -50,7 +50,7 @@ func TestDeadlocksOfStepsUnderATicketAreFound(t *testing.T) {
 			run(nestedStep(rng, m, n))
 			run(schema.FindDeadlocks{})
 			for _, w := range simple.waits {
-				if m.Warned(w.Ticket) && w.Request.Parent() != 0 {
+				if m.Warned(w.QueueNumber) && w.Request.Parent() != 0 {
 					toldParts++
 				}
 			}

@@ -35,7 +35,7 @@ func TestWaitForTheResultOfARunOpensNoFailure(t *testing.T) {
 			return c
 		},
 		"death": func(w *schema.Wait) schema.Command {
-			return schema.ProcessGone{Process: w.Request.Process, Tickets: []schema.Ticket{w.Ticket}}
+			return schema.ProcessGone{Process: w.Request.Process, QueueNumbers: []schema.QueueNumber{w.QueueNumber}}
 		},
 	}
 	for name, end := range ends {

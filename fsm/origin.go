@@ -124,7 +124,7 @@ func (m *View) HoldsFrom(o schema.Origin) iter.Seq[*schema.Hold] {
 	}
 }
 
-// From returns the holds of some origins, sorted by fence, and their waiters, sorted by ticket.
+// From returns the holds of some origins, sorted by fence, and their waiters, sorted by queue number.
 func (m *View) From(origins []schema.Origin) ([]*schema.Hold, []*schema.Wait) {
 	return m.split(m.claimsFrom(origins))
 }

@@ -46,14 +46,14 @@ func (m *Machine) cancelOrphans() {
 	for len(m.cutJobs) > 0 {
 		job := m.cutJobs[0]
 		m.cutJobs = m.cutJobs[1:]
-		var orphans []schema.Ticket
+		var orphans []schema.QueueNumber
 		for _, c := range m.deadlocks.inner[job.hold.AsOuter()] {
 			follows := slices.ContainsFunc(c.locks(), func(name string) bool { return slices.Contains(job.hold.Locks, name) })
 			if !follows {
-				orphans = append(orphans, c.wait.Ticket)
+				orphans = append(orphans, c.wait.QueueNumber)
 			}
 		}
-		m.cancel(schema.Cancel{Tickets: orphans, By: job.by})
+		m.cancel(schema.Cancel{QueueNumbers: orphans, By: job.by})
 	}
 }
 

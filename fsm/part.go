@@ -160,7 +160,7 @@ func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) s
 	if reason := m.unfitPart(&a); reason != "" {
 		return refused(reason)
 	}
-	w := &schema.Wait{Ticket: m.ticket + 1, Ask: ask, Since: m.now, Missed: m.clock.Missed(), Request: a, Asked: m.ago(0), Within: m.enclosing(&a)}
+	w := &schema.Wait{QueueNumber: m.queueNumber + 1, Ask: ask, Since: m.now, Missed: m.clock.Missed(), Request: a, Asked: m.ago(0), Within: m.enclosing(&a)}
 	if m.format >= formatParts {
 		w.Returned = m.lastReturn(ask, returned || a.Block && a.Turn > 1)
 	}
@@ -196,10 +196,10 @@ func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) s
 		}
 		return r
 	}
-	m.ticket++
+	m.queueNumber++
 	m.addWait(w)
 	m.events = append(m.events, m.waitEvent(schema.EventQueued, w))
-	return schema.Result{Code: schema.Queued, Ticket: w.Ticket, Place: place, Owner: owner}
+	return schema.Result{Code: schema.Queued, QueueNumber: w.QueueNumber, Place: place, Owner: owner}
 }
 
 // rejoinPart is rejoin for a part.
@@ -208,11 +208,11 @@ func (m *Machine) rejoinPart(ask schema.Ask, a schema.Acquire, c *claim, returne
 		m.markReturned(c)
 	}
 	m.renewWait(ask, a, c)
-	delete(m.deadlocks.cycles, c.wait.Ticket) // it may have missed the event, so the next survey tells it again
+	delete(m.deadlocks.cycles, c.wait.QueueNumber) // it may have missed the event, so the next survey tells it again
 	back := m.returningParts(c)
 	m.noteMissedFailovers(back...)
 	m.requeueParts(back)
-	return schema.Result{Code: schema.Queued, Ticket: c.wait.Ticket, Owner: m.Hold(a.Parent()).Owner}
+	return schema.Result{Code: schema.Queued, QueueNumber: c.wait.QueueNumber, Owner: m.Hold(a.Parent()).Owner}
 }
 
 // grantParts grants the waiters for parts, and ends those whose parent admits no more guests. Neither
@@ -279,15 +279,15 @@ func (m checker) checkDivided() error {
 		switch parent := m.Hold(a.Parent()); {
 		case a.Parent() == 0:
 		case parent == nil || parent.Ending != nil || !a.Divides() || !subset(a.Locks, parent.Locks):
-			return fmt.Errorf("I30: ticket %d waits for a part of no hold", c.wait.Ticket)
+			return fmt.Errorf("I30: queue number %d waits for a part of no hold", c.wait.QueueNumber)
 		case c.absent != m.PassedOver(c.wait):
-			return fmt.Errorf("I12: ticket %d: passed over is %v, but should not be", c.wait.Ticket, c.absent)
+			return fmt.Errorf("I12: queue number %d: passed over is %v, but should not be", c.wait.QueueNumber, c.absent)
 		}
 	}
 	blocked := make(map[partQueue]bool)
 	for c := range m.partWaiters(m.partQueues(), blocked) {
 		if m.choosePart(&c.wait.Request, blocked, schema.ContactForfeit) != nil {
-			return fmt.Errorf("I4: ticket %d could be granted its part", c.wait.Ticket)
+			return fmt.Errorf("I4: queue number %d could be granted its part", c.wait.QueueNumber)
 		}
 		m.block(&c.wait.Request, blocked)
 	}

@@ -29,7 +29,7 @@ func TestCheckFindsDamagedPools(t *testing.T) {
 		"I1: the 3 held slots":           func(m *Machine) { m.Hold(3).Detail.Numbers[0] = 1 },
 		"I8: the slots":                  func(m *Machine) { m.locks.get("gpu").pool.taken.put(9, true) },
 		"I25: the stored count":          func(m *Machine) { m.pools = append(m.pools, m.pools[0]) },
-		"I25: ticket 1 can never":        func(m *Machine) { m.pools[0].Count = 3 },
+		"I25: queue number 1 can never":  func(m *Machine) { m.pools[0].Count = 3 },
 		"I26: two waiters":               func(m *Machine) { m.waits.byKey.get(2).wait.Request.Terms.Newest = true },
 		"I27: the reservation 1 has":     func(m *Machine) { m.Hold(1).Process.PID = 1 },
 		"I27: the guest 2 has no parent": func(m *Machine) { m.Hold(2).Detail.Pass.Fence = 9 },

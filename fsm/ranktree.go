@@ -127,7 +127,7 @@ func (t *rankTree) ahead(r schema.Rank) (n int) {
 
 // behind returns the number of seats with a rank after r.
 func (t *rankTree) behind(r schema.Rank) int {
-	return t.n - t.ahead(schema.Rank{Since: r.Since, Ticket: r.Ticket + 1})
+	return t.n - t.ahead(schema.Rank{Since: r.Since, QueueNumber: r.QueueNumber + 1})
 }
 
 // after returns the first seat with a rank after r, or nil.

@@ -13,7 +13,7 @@ func TestRankTreeAgreesWithASortedList(t *testing.T) {
 	var tree rankTree
 	var list []ranked[*seat]
 	for step := range 24_000 {
-		r := schema.Rank{Since: int64(step/8 - rng.Intn(500)), Ticket: schema.Ticket(step)}
+		r := schema.Rank{Since: int64(step/8 - rng.Intn(500)), QueueNumber: schema.QueueNumber(step)}
 		growing := step/4000%3 == 0
 		if len(list) == 0 || growing == (rng.Intn(5) > 0) {
 			v := ranked[*seat]{r, new(seat)}

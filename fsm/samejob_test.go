@@ -279,7 +279,7 @@ func TestLostWaiterHasFailedUntilItsClientIsHeard(t *testing.T) {
 	a.ID, a.Turn, a.Block, a.Autounlock, a.Process = schema.RequestID{1}, 1, true, true, schema.Process{Host: "h", PID: 1}
 	again, lost, report, excuse := a, a.GiveUp(schema.Ask{Node: 1, Seq: 4}, 0), a.GiveUp(schema.Ask{}, 0), a.GiveUp(schema.Ask{}, 0)
 	again.Turn, lost.Lost, report.Exit, excuse.Exit = 2, true, schema.Unstarted(143), schema.ExitNotRun
-	for _, loss := range []schema.Command{lost, schema.ProcessGone{Process: a.Process, Tickets: []schema.Ticket{1}}, schema.Forget{Origins: []schema.Origin{a.Process.Origin()}}, schema.NodeGone{Node: 1}} {
+	for _, loss := range []schema.Command{lost, schema.ProcessGone{Process: a.Process, QueueNumbers: []schema.QueueNumber{1}}, schema.Forget{Origins: []schema.Origin{a.Process.Origin()}}, schema.NodeGone{Node: 1}} {
 		for _, c := range []struct {
 			next schema.Command
 			want string

@@ -14,7 +14,7 @@ type session struct {
 	node    schema.Node
 	floor   uint64   // the highest Proposal.Floor received
 	answers []answer // sorted by seq; every seq is at or above floor
-	waits   map[schema.Ticket]*claim
+	waits   map[schema.QueueNumber]*claim
 }
 
 // answer is the remembered result of a request. The result is never changed, so snapshots may
@@ -46,7 +46,7 @@ func (m *View) session(n schema.Incarnation) *session {
 }
 
 func (m *Machine) addSession(n schema.Node) *session {
-	s := &session{node: n, waits: make(map[schema.Ticket]*claim)}
+	s := &session{node: n, waits: make(map[schema.QueueNumber]*claim)}
 	m.sessions = append(m.sessions, s)
 	return s
 }

@@ -106,7 +106,7 @@ func (m *Machine) mayWait(a *schema.Acquire) bool {
 	if a.Parent() != 0 {
 		return a.Divides()
 	}
-	next := schema.Wait{Ticket: m.ticket + 1, Since: m.now, Missed: m.clock.Missed(), Request: *a}
+	next := schema.Wait{QueueNumber: m.queueNumber + 1, Since: m.now, Missed: m.clock.Missed(), Request: *a}
 	m.admitOrDefer(&next)
 	return m.grantable(&next, schema.ContactForfeit) == nil
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func taggedResult() schema.Result {
-	return schema.Result{Code: schema.Cancelled, Slots: []uint32{3}, Takes: []uint32{0, 1}, Behind: true, Tickets: []schema.Ticket{300}}
+	return schema.Result{Code: schema.Cancelled, Slots: []uint32{3}, Takes: []uint32{0, 1}, Behind: true, QueueNumbers: []schema.QueueNumber{300}}
 }
 
 func taggedEvent() schema.Event {

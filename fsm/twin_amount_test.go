@@ -43,7 +43,7 @@ func (s *script) addAmounts(c schema.Command) schema.Command {
 		return schema.Extend{Pass: a.Pass, For: schema.Millis(s.next(4) * 100)}
 	case schema.NodeJoin, schema.Renew:
 		if s.next(2) == 0 {
-			return schema.Cancel{Tickets: []schema.Ticket{s.table.ticket, schema.Ticket(s.next(20))}, By: "root"}
+			return schema.Cancel{QueueNumbers: []schema.QueueNumber{s.table.queueNumber, schema.QueueNumber(s.next(20))}, By: "root"}
 		}
 	}
 	return c
@@ -153,12 +153,12 @@ func (t *twin) amountCommand(c schema.Command) (r schema.Result) {
 	}
 	switch c := c.(type) {
 	case schema.Cancel:
-		for _, ticket := range c.Tickets {
-			if i := slices.IndexFunc(t.waits, func(w schema.Wait) bool { return w.Ticket == ticket }); i >= 0 {
+		for _, queueNumber := range c.QueueNumbers {
+			if i := slices.IndexFunc(t.waits, func(w schema.Wait) bool { return w.QueueNumber == queueNumber }); i >= 0 {
 				w := t.waits[i]
 				t.leave(w, schema.EventWithdrawn, schema.CauseCancelled)
 				t.events[len(t.events)-1].By, t.cancelled[claimant{w.Request.Owner, w.Request.ID}] = c.By, c.By
-				r.Tickets = append(r.Tickets, ticket)
+				r.QueueNumbers = append(r.QueueNumbers, queueNumber)
 			}
 		}
 		t.settle()

@@ -104,7 +104,7 @@ func (t *twin) cancelOrphans() {
 		c := schema.Cancel{By: job.by}
 		for _, w := range t.waits {
 			if slices.Contains(w.Request.Inside, job.hold.AsOuter()) && !meet(w.Request.Locks, job.hold.Locks) {
-				c.Tickets = append(c.Tickets, w.Ticket)
+				c.QueueNumbers = append(c.QueueNumbers, w.QueueNumber)
 			}
 		}
 		t.amountCommand(c)

@@ -8,8 +8,8 @@ import (
 
 // The queries of this file explain the wait of one request.
 
-// Waiter returns the waiter with a ticket, or nil.
-func (m *View) Waiter(t schema.Ticket) *schema.Wait {
+// Waiter returns the waiter with a queue number, or nil.
+func (m *View) Waiter(t schema.QueueNumber) *schema.Wait {
 	if c := m.waits.byKey.get(uint64(t)); c != nil {
 		return c.wait
 	}

@@ -31,7 +31,7 @@ func newOperatorHistory() operatorHistory {
 }
 
 // judgeCommands is called before the judge sees the events of the entry. It returns the waiters that an operator has cancelled.
-func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) (cancelled []schema.Ticket) {
+func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) (cancelled []schema.QueueNumber) {
 	for i, p := range e.Proposals {
 		f.reached["command "+reflect.TypeOf(p.Command).Name()] = true
 		result := o.Results[i]
@@ -44,7 +44,7 @@ func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) 
 		case schema.ReclaimSlots:
 			f.judgeReclaim(func(h *holdFate) bool { return h.HasSlot(c.Lock, c.Slots...) })
 		case schema.Cancel:
-			cancelled = append(cancelled, c.Tickets...)
+			cancelled = append(cancelled, c.QueueNumbers...)
 		case schema.Extend:
 			f.noteExtension(f.holds[c.Pass.Fence], time.Duration(c.For)*time.Millisecond)
 		case schema.Dismiss:
@@ -105,14 +105,14 @@ var isReclaimed = excuse{lockctlPage, "whose failover time has passed", func(j *
 }}
 
 // judgeCancelled wants exactly the chosen waiters, and the steps of ended jobs, out of the queues.
-func (f *fates) judgeCancelled(m *fsm.Machine, chosen []schema.Ticket, events []schema.Event) {
+func (f *fates) judgeCancelled(m *fsm.Machine, chosen []schema.QueueNumber, events []schema.Event) {
 	for _, e := range events {
 		p := f.processOf(e.Process)
 		if p == nil || e.Cause != schema.CauseCancelled {
 			continue
 		}
 		goal := "cause " + e.Cause.String()
-		if !slices.Contains(chosen, e.Ticket) {
+		if !slices.Contains(chosen, e.QueueNumber) {
 			goal = cancelledStep
 			f.demandExcuse(orphanExcuses, p.job, p.job.hold(), "NOT RUN: %s is cancelled, although no operator has chosen it", p.job)
 		}
@@ -123,7 +123,7 @@ func (f *fates) judgeCancelled(m *fsm.Machine, chosen []schema.Ticket, events []
 		return
 	}
 	for _, w := range m.Snapshot().Waits() {
-		if slices.Contains(chosen, w.Ticket) {
+		if slices.Contains(chosen, w.QueueNumber) {
 			f.fail(w.Request.Locks[0], "STUCK: %s is cancelled, and stays in the queue", w.Request.Owner)
 		}
 	}

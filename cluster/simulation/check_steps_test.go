@@ -54,7 +54,7 @@ func (f *fates) judgeOrphans(m *fsm.Machine, events []schema.Event) {
 			continue
 		}
 		for _, w := range m.Snapshot().Waits() {
-			isNew := slices.ContainsFunc(events[i:], func(later schema.Event) bool { return later.Ticket == w.Ticket })
+			isNew := slices.ContainsFunc(events[i:], func(later schema.Event) bool { return later.QueueNumber == w.QueueNumber })
 			if slices.Contains(w.Request.Inside, h.AsOuter()) && !overlap(w.Request.Locks, h.Locks) && !isNew {
 				f.fail(w.Request.Locks[0], "STUCK: %s stays in the queue, although its job %s is ended", w.Request.Owner, h.job)
 			}

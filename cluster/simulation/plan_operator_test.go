@@ -67,7 +67,7 @@ func (b blow) cancelWaiters() {
 		for _, w := range slices.Backward(table.Waits) {
 			isOnHost := onAllHosts || w.Request.Process.Host == b.host.name
 			if isOnHost && slices.Contains(w.Request.Locks, b.job.lock) {
-				c.Tickets = append(c.Tickets, w.Ticket)
+				c.QueueNumbers = append(c.QueueNumbers, w.QueueNumber)
 			}
 		}
 		_, _ = n.Submit(ctx, c) // the judge reads the log

@@ -152,7 +152,7 @@ func appendCommand(b []byte, kind byte, c Command) []byte {
 	case Withdraw:
 		return appendAsk(b, c.Ask)
 	case ProcessGone:
-		return wire.AppendNumbers(wire.AppendNumbers(appendProcess(b, c.Process), c.Fences), c.Tickets)
+		return wire.AppendNumbers(wire.AppendNumbers(appendProcess(b, c.Process), c.Fences), c.QueueNumbers)
 	}
 	return append(b, commands[kind].encode(c)...) // if b went through the interface, it would move to the heap
 }
@@ -184,7 +184,7 @@ func readCommand(r *wire.Reader, kind byte) (c Command) {
 		return Withdraw{Ask: readAsk(r)}
 	case kindProcessGone, kindProcessGoneUnwatched:
 		return ProcessGone{
-			Process: readProcess(r), Fences: readNumbers[Fence](r), Tickets: readNumbers[Ticket](r),
+			Process: readProcess(r), Fences: readNumbers[Fence](r), QueueNumbers: readNumbers[QueueNumber](r),
 			Unwatched: kind == kindProcessGoneUnwatched,
 		}
 	}

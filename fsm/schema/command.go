@@ -10,9 +10,9 @@ type Millis uint64
 // successive grants, never reused, kept by snapshots. Zero means none.
 type Fence uint64
 
-// Ticket numbers the waiters in the order in which they first joined the queues. Zero means
+// QueueNumber numbers the waiters in the order in which they first joined the queues. Zero means
 // none.
-type Ticket uint64
+type QueueNumber uint64
 
 // Incarnation identifies a node from its [NodeJoin] until its [NodeGone]. A restarted node gets a
 // new incarnation. The table assigns these numbers, and never reuses one. Zero means none.
@@ -181,13 +181,13 @@ type Break struct {
 }
 
 // ProcessGone ends autounlock holds and waiters of a process that has ended. It ends only those
-// that are listed in Fences and Tickets and still belong to the process. So a late report cannot
+// that are listed in Fences and QueueNumbers and still belong to the process. So a late report cannot
 // end the claims of a newer process with the same pid. A hold that is being resumed does not end: it
 // is suspended again.
 type ProcessGone struct {
-	Process Process
-	Fences  []Fence
-	Tickets []Ticket
+	Process      Process
+	Fences       []Fence
+	QueueNumbers []QueueNumber `json:"Tickets"` // gossip carries this command as JSON
 
 	// Unwatched says that no anchor can keep the holds for the rest of the job: no node watches the process,
 	// or the node still lacks the anchor. A hold with a Notice is then orphaned: it ends after [MoveTime],
@@ -230,7 +230,7 @@ type NodeGone struct{ Node Incarnation }
 
 // NodesAway says that incarnations are disconnected from the leader. Until they are connected
 // again, their waiters are granted nothing, since nobody could tell the clients. The waiters
-// keep their tickets, and other waiters pass them.
+// keep their queue numbers, and other waiters pass them.
 type NodesAway struct{ Nodes []Incarnation }
 
 // NodesBack says that incarnations are connected again. Any proposal of a disconnected

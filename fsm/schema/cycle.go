@@ -15,9 +15,9 @@ type Cycle struct {
 // Link is a waiter in a [Cycle]. It is blocked by the outer hold of the next link. If that link has no
 // outer hold, it is blocked by that link's waiter, which is earlier in the queue.
 type Link struct {
-	Outer  Fence // the hold that cannot end before the waiter is granted, or 0
-	Ticket Ticket
-	Lock   int // the lock that the waiter cannot get, as an index into its request's Locks
+	Outer       Fence // the hold that cannot end before the waiter is granted, or 0
+	QueueNumber QueueNumber
+	Lock        int // the lock that the waiter cannot get, as an index into its request's Locks
 }
 
 // FindDeadlocks searches the whole table for deadlocks, and brings fsm.View.Deadlocks up to date. If
@@ -31,7 +31,7 @@ func (FindDeadlocks) kind() byte { return kindFindDeadlocks }
 func AppendCycle(b []byte, c *Cycle) []byte {
 	b = wire.AppendUvarints(wire.AppendStrings(wire.AppendString(b, c.Text), c.Locks), uint64(len(c.Links)))
 	for _, l := range c.Links {
-		b = wire.AppendUvarints(b, uint64(l.Outer), uint64(l.Ticket), uint64(l.Lock))
+		b = wire.AppendUvarints(b, uint64(l.Outer), uint64(l.QueueNumber), uint64(l.Lock))
 	}
 	return b
 }
@@ -40,7 +40,7 @@ func AppendCycle(b []byte, c *Cycle) []byte {
 func ReadCycle(r *wire.Reader) *Cycle {
 	c := &Cycle{Text: r.Text(MaxReason, "cycle"), Locks: readTexts(r, "lock name")}
 	for range r.Count(MaxLinks, 3, "links of a cycle") {
-		c.Links = append(c.Links, Link{Outer: Fence(r.Uvarint()), Ticket: Ticket(r.Uvarint()), Lock: int(r.UpTo(MaxLocks-1, "index of a lock"))})
+		c.Links = append(c.Links, Link{Outer: Fence(r.Uvarint()), QueueNumber: QueueNumber(r.Uvarint()), Lock: int(r.UpTo(MaxLocks-1, "index of a lock"))})
 	}
 	return c
 }

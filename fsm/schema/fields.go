@@ -166,7 +166,7 @@ func (c *Reclaim) fields(f *wire.Fields) {
 }
 
 func (c *Cancel) fields(f *wire.Fields) {
-	numbersField(f, &c.Tickets)
+	numbersField(f, &c.QueueNumbers)
 	f.Text(&c.By, MaxOwner, "user name")
 }
 
@@ -237,7 +237,7 @@ func (c *Output) fields(f *wire.Fields) {
 	f.Flag(&c.Ended)
 }
 
-func numbersField[T Fence | Ticket | Incarnation](f *wire.Fields, v *[]T) {
+func numbersField[T Fence | QueueNumber | Incarnation](f *wire.Fields, v *[]T) {
 	wire.Field(f, v, wire.AppendNumbers, readNumbers)
 }
 

@@ -135,14 +135,14 @@ type Hold struct {
 }
 
 // Wait is a queued request. Like a Hold, it is never changed once it is in the table. Its place in
-// each queue follows from the fields Since, Missed, Request.Priority and Ticket.
+// each queue follows from the fields Since, Missed, Request.Priority and QueueNumber.
 type Wait struct {
-	Ticket  Ticket
-	Ask     Ask
-	Since   Millis
-	Request Acquire
-	Asked   Moment // the request's arrival minus its Age; below [FormatPools], zero without Request.Once
-	Missed  Millis // the time that the table had not counted before Since: see Clock
+	QueueNumber QueueNumber
+	Ask         Ask
+	Since       Millis
+	Request     Acquire
+	Asked       Moment // the request's arrival minus its Age; below [FormatPools], zero without Request.Once
+	Missed      Millis // the time that the table had not counted before Since: see Clock
 
 	Returned Millis `json:",omitempty"` // when the client was last back from an outage; 0 = never
 	Called   Millis `json:",omitempty"` // the time of its latest [EventRollCall], with the gaps of the Clock; 0 below [FormatOutages]

@@ -6,7 +6,7 @@ type Code uint8
 const (
 	Done       Code = iota // done, or nothing to do. For a repeated Acquire: its hold or waiter has ended
 	Granted                // Fence and Locks say what is held
-	Queued                 // Ticket and Place give the place in the queue
+	Queued                 // QueueNumber and Place give the place in the queue
 	Busy                   // not granted and not queued; Owner names the blocking owner
 	NotHeld                // the command's hold has ended, or is suspended (Reason says so). For Unpause: no such pause
 	Refused                // Reason says why, in words for the user
@@ -41,19 +41,19 @@ type Result struct {
 	// For other exceptions, see Skipped and OwnerPaused.
 	Owner string
 
-	Ticket Ticket      // Queued
-	Place  int         // Queued: the position in the queue, from 1; 0 = not known (a repeated request)
-	Broken []string    // Break: the owners of the ended holds, each once, with the same limits as Locks
-	Checks []Check     // Acquire with autounlock: the holders that may be dead
-	Node   Incarnation // NodeJoin
-	Order  OrderID     // OrderOpen, OrderEnd
-	Reason string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock. Busy: see ReasonHeadStart
-	Ending *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
+	QueueNumber QueueNumber // Queued
+	Place       int         // Queued: the position in the queue, from 1; 0 = not known (a repeated request)
+	Broken      []string    // Break: the owners of the ended holds, each once, with the same limits as Locks
+	Checks      []Check     // Acquire with autounlock: the holders that may be dead
+	Node        Incarnation // NodeJoin
+	Order       OrderID     // OrderOpen, OrderEnd
+	Reason      string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock. Busy: see ReasonHeadStart
+	Ending      *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
 
 	// These fields are zero below format 7.
-	Takes   []uint32 `json:",omitempty"` // with Slots: see Detail.Takes
-	Behind  bool     `json:",omitempty"` // Busy: Owner is a waiter
-	Tickets []Ticket `json:",omitempty"` // Cancel: the waiters that have ended
+	Takes        []uint32      `json:",omitempty"` // with Slots: see Detail.Takes
+	Behind       bool          `json:",omitempty"` // Busy: Owner is a waiter
+	QueueNumbers []QueueNumber `json:",omitempty"` // Cancel: the waiters that have ended
 
 	Left []uint32 `json:",omitempty"` // RenewHolds: the positions of the skipped renewals, from 0 and rising
 
@@ -168,28 +168,28 @@ func word(i int, words ...string) string {
 // Event reports one change in the table. Ask is the request that the change concerns, so that
 // the node which sent it can tell its client. Events are in the order of the changes.
 type Event struct {
-	Kind       EventKind
-	Ask        Ask
-	Waited     bool // EventGranted: the request Ask was queued, so its client learns of the grant from this event
-	Owner      string
-	ID         RequestID
-	Locks      []string
-	Fence      Fence
-	Ticket     Ticket // the waiter's ticket; for EventGranted, set only if Waited is
-	Mode       Mode
-	Process    Process
-	Autounlock bool // the claim ends with Process
-	Anchors    bool `json:",omitempty"` // EventGranted: see Acquire.Anchors
-	WantsExit  bool `json:",omitempty"` // EventGranted, EventRenewed: see [Hold.WantsExit]; needs [FormatDeaths]
-	RunExit    Exit `json:",omitempty"` // with CauseSkipped: as in Result
-	Cause      Cause
-	By         string
-	At         Millis
-	Order      *Order
-	Cycle      *Cycle   // EventDeadlock
-	Context    string   // EventSuspended
-	Slots      []uint32 // see Detail.Numbers
-	Takes      []uint32 `json:",omitempty"` // see Detail.Takes
+	Kind        EventKind
+	Ask         Ask
+	Waited      bool // EventGranted: the request Ask was queued, so its client learns of the grant from this event
+	Owner       string
+	ID          RequestID
+	Locks       []string
+	Fence       Fence
+	QueueNumber QueueNumber // the waiter's queue number; for EventGranted, set only if Waited is
+	Mode        Mode
+	Process     Process
+	Autounlock  bool // the claim ends with Process
+	Anchors     bool `json:",omitempty"` // EventGranted: see Acquire.Anchors
+	WantsExit   bool `json:",omitempty"` // EventGranted, EventRenewed: see [Hold.WantsExit]; needs [FormatDeaths]
+	RunExit     Exit `json:",omitempty"` // with CauseSkipped: as in Result
+	Cause       Cause
+	By          string
+	At          Millis
+	Order       *Order
+	Cycle       *Cycle   // EventDeadlock
+	Context     string   // EventSuspended
+	Slots       []uint32 // see Detail.Numbers
+	Takes       []uint32 `json:",omitempty"` // see Detail.Takes
 
 	// These fields are not encoded, so only the replica that has made the event has them.
 	Hold  *Hold  `json:"-"` // for an event of a hold

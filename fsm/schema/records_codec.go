@@ -60,7 +60,7 @@ func ReadHold(r *wire.Reader, h *Hold, format uint64, suspensions bool) {
 
 // ReadWait reads a waiter of a snapshot.
 func ReadWait(r *wire.Reader, format uint64) *Wait {
-	w := &Wait{Ticket: Ticket(r.Uvarint()), Ask: readAsk(r), Since: ReadMillis(r), Request: readAcquire(r)}
+	w := &Wait{QueueNumber: QueueNumber(r.Uvarint()), Ask: readAsk(r), Since: ReadMillis(r), Request: readAcquire(r)}
 	if format >= FormatRuns {
 		w.Request.Extras, w.Asked = readExtras(r), ReadMoment(r)
 	}
@@ -144,7 +144,7 @@ func HoldsByName(a, b *Hold) int {
 
 // AppendWait writes a waiter of a snapshot.
 func AppendWait(b []byte, w *Wait, format uint64) []byte {
-	b = wire.AppendUvarints(b, w.Ticket)
+	b = wire.AppendUvarints(b, w.QueueNumber)
 	b = appendAsk(b, w.Ask)
 	b = wire.AppendUvarints(b, w.Since)
 	b = appendAcquire(b, w.Request)
@@ -207,7 +207,7 @@ func appendProcess(b []byte, p Process) []byte {
 	return wire.AppendString(b, p.Boot)
 }
 
-func readNumbers[T Fence | Ticket | Incarnation](r *wire.Reader) []T {
+func readNumbers[T Fence | QueueNumber | Incarnation](r *wire.Reader) []T {
 	n := r.Count(MaxNamed, 1, "list")
 	if n == 0 {
 		return nil

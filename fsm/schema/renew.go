@@ -13,19 +13,19 @@ import (
 // This file has the commands that concern existing claims: the renewal of many holds, a cancellation, and the suspension of
 // a saved job.
 
-// Cancel ends waiters with CauseCancelled, in one step. It skips tickets that no longer wait, and
-// Result.Tickets has the others. The table remembers the cancellation with the claimant's turn, so a
+// Cancel ends waiters with CauseCancelled, in one step. It skips queue numbers that no longer wait, and
+// Result.QueueNumbers has the others. The table remembers the cancellation with the claimant's turn, so a
 // client that has missed it cannot queue again: see [Cancelled]. Cancel needs format 7.
 type Cancel struct {
-	Tickets []Ticket
-	By      string
+	QueueNumbers []QueueNumber
+	By           string
 }
 
 func (Cancel) kind() byte { return kindCancel }
 
 func (c Cancel) validate() error {
 	switch {
-	case len(c.Tickets) > MaxNamed:
+	case len(c.QueueNumbers) > MaxNamed:
 		return fmt.Errorf("more than %d waiters", MaxNamed)
 	case c.By == "":
 		return errors.New("a cancellation needs the name of its user")

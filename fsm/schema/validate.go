@@ -21,7 +21,7 @@ const (
 	MaxReason    = 1024                // bytes of Result.Reason
 	MaxContext   = 4096                // bytes of Suspend.Context, which is a path (PATH_MAX)
 	MaxContextID = 64                  // bytes of Suspend.ContextID
-	MaxNamed     = 4096                // fences or tickets in a ProcessGone or Vouch; nodes in a NodesAway or NodesBack
+	MaxNamed     = 4096                // fences or queue numbers in a ProcessGone or Vouch; nodes in a NodesAway or NodesBack
 	MaxProposals = 4096                // proposals in an entry
 	MaxCommand   = 96 << 10            // bytes of an encoded command
 	MaxEntry     = 64<<10 + MaxCommand // bytes of an encoded entry
@@ -86,7 +86,7 @@ func (c Break) validate() error {
 }
 
 func (c ProcessGone) validate() error {
-	if len(c.Fences) > MaxNamed || len(c.Tickets) > MaxNamed {
+	if len(c.Fences) > MaxNamed || len(c.QueueNumbers) > MaxNamed {
 		return fmt.Errorf("more than %d holds or waits of one process", MaxNamed)
 	}
 	if c.Process.Host == "" || c.Process.PID == 0 {

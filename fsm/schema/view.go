@@ -110,9 +110,9 @@ func (f Finding) RunsJob() bool {
 // Table lists all holds and waiters at one moment. Its values must not be changed.
 type Table struct {
 	Now   Millis
-	Holds []*Hold         // sorted by the name of their first lock, and then by fence
-	Waits []*Wait         // in the order of the queues: by ticket, unless some have a priority
-	Away  map[Ticket]bool // waiters that are passed over, since their nodes are disconnected or their hosts drained
+	Holds []*Hold              // sorted by the name of their first lock, and then by fence
+	Waits []*Wait              // in the order of the queues: by queue number, unless some have a priority
+	Away  map[QueueNumber]bool // waiters that are passed over, since their nodes are disconnected or their hosts drained
 
 	Format  uint64 // the format that the cluster uses
 	Pauses  Pauses
@@ -136,14 +136,14 @@ func (t Table) Sort() {
 
 // Counts are the sizes of the table.
 type Counts struct {
-	Locks  int // held or waited for
-	Holds  int
-	Waits  int
-	Nodes  int     // open incarnations
-	Orders int     // open orders
-	Order  OrderID // the highest id so far
-	Ended  OrdersEnded
-	Fence  Fence  // the highest fence so far
-	Ticket Ticket // the highest ticket so far
-	Floor  uint64 // fences and tickets given out since the last fsm.Machine.Recover are above this number
+	Locks       int // held or waited for
+	Holds       int
+	Waits       int
+	Nodes       int     // open incarnations
+	Orders      int     // open orders
+	Order       OrderID // the highest id so far
+	Ended       OrdersEnded
+	Fence       Fence       // the highest fence so far
+	QueueNumber QueueNumber // the highest queue number so far
+	Floor       uint64      // fences and queue numbers given out since the last fsm.Machine.Recover are above this number
 }

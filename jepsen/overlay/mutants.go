@@ -251,7 +251,7 @@ func (p *Polls) silent(at netip.Addr, pid int32, q schema.Process) []schema.Proc
 		Check: "nobody waits in vain",
 		Patches: []Patch{{
 			"fsm/acquire.go", "	c := m.addWait(w)\n",
-			"	c := m.addWait(w)\n	if m.ticket%20 == 7 {\n		c.setAside()\n	}\n",
+			"	c := m.addWait(w)\n	if m.queueNumber%20 == 7 {\n		c.setAside()\n	}\n",
 		}},
 		Workload: "fifo", Nodes: 3,
 	},
@@ -260,7 +260,7 @@ func (p *Polls) silent(at netip.Addr, pid int32, q schema.Process) []schema.Proc
 		Check: "nothing is left behind",
 		Patches: []Patch{{
 			"fsm/release.go", "func (m *Machine) withdraw(c schema.Withdraw) schema.Result {\n",
-			"func (m *Machine) withdraw(c schema.Withdraw) schema.Result {\n	if m.ticket%10 == 7 {\n		return schema.Result{}\n	}\n",
+			"func (m *Machine) withdraw(c schema.Withdraw) schema.Result {\n	if m.queueNumber%10 == 7 {\n		return schema.Result{}\n	}\n",
 		}},
 		Workload: "giveup", Nodes: 3,
 	},
@@ -315,10 +315,10 @@ func mutate() {
 		Workload: "mutex", Nemesis: []string{"transfer"}, Nodes: 3,
 	},
 	{
-		Name: "drift", About: "one ticket in 50 depends on the server's clock",
+		Name: "drift", About: "one queue number in 50 depends on the server's clock",
 		Check: "replicas agree",
 		Patches: []Patch{
-			{"fsm/acquire.go", "	m.ticket++\n	w := &schema.Wait", "	m.ticket += drift()\n	w := &schema.Wait"},
+			{"fsm/acquire.go", "	m.queueNumber++\n	w := &schema.Wait", "	m.queueNumber += drift()\n	w := &schema.Wait"},
 			{"fsm/zz_drift.go", "", `package fsm
 
 import (
@@ -327,7 +327,7 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-func drift() schema.Ticket {
+func drift() schema.QueueNumber {
 	if time.Now().UnixMicro()%50 == 7 {
 		return 2
 	}

@@ -79,22 +79,22 @@ func readCancel(r *http.Request) (req api.CancelRequest, code int, err error) {
 func (p *webPort) drop(ctx context.Context, waiters []api.Waiter, by string) ([]api.Waiter, error) {
 	ctx, cancel := context.WithTimeout(ctx, httpWait)
 	defer cancel()
-	var tickets []schema.Ticket
+	var queueNumbers []schema.QueueNumber
 	for _, w := range slices.Backward(waiters) {
-		tickets = append(tickets, schema.Ticket(w.Ticket))
+		queueNumbers = append(queueNumbers, schema.QueueNumber(w.Ticket))
 	}
-	ended := make(map[schema.Ticket]bool)
-	for some := range slices.Chunk(tickets, schema.MaxNamed) {
-		res, err := p.node.Submit(ctx, schema.Cancel{Tickets: some, By: by})
+	ended := make(map[schema.QueueNumber]bool)
+	for some := range slices.Chunk(queueNumbers, schema.MaxNamed) {
+		res, err := p.node.Submit(ctx, schema.Cancel{QueueNumbers: some, By: by})
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("the waiters may or may not have been cancelled: %w", err)
 		case res.Code == schema.Refused:
 			return nil, Refusal(res.Reason)
 		}
-		for _, t := range res.Tickets {
+		for _, t := range res.QueueNumbers {
 			ended[t] = true
 		}
 	}
-	return slices.DeleteFunc(waiters, func(w api.Waiter) bool { return !ended[schema.Ticket(w.Ticket)] }), nil
+	return slices.DeleteFunc(waiters, func(w api.Waiter) bool { return !ended[schema.QueueNumber(w.Ticket)] }), nil
 }

@@ -49,7 +49,7 @@ func (n *adminFake) Report(context.Context, bool) (api.Status, error) {
 	if n.isAgent.Load() {
 		s.Role = "agent"
 	} else {
-		s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.Ticket)}
+		s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.QueueNumber)}
 	}
 	if err := n.Failure(); err != nil {
 		s.Ready, s.Reason, s.LeaderID = false, err.Error(), ""

@@ -13,7 +13,7 @@ const soonDelay = 20 * time.Millisecond
 type localQueue []*subscriber
 
 func (q localQueue) Len() int           { return len(q) }
-func (q localQueue) Less(i, j int) bool { return q[i].ticket < q[j].ticket }
+func (q localQueue) Less(i, j int) bool { return q[i].queueNumber < q[j].queueNumber }
 
 func (q localQueue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]

@@ -17,7 +17,7 @@ func TestOnlyTheOldestWaiterOfALockHearsSoon(t *testing.T) {
 		var told []int
 		for i, lock := range []string{"a", "b", "a", "a", "a", "b", "a"} {
 			request := &transport.Request{Locks: []string{lock}}
-			all = append(all, &subscriber{request: request, ticket: schema.Ticket(i + 1), wake: func() { told = append(told, i) }})
+			all = append(all, &subscriber{request: request, queueNumber: schema.QueueNumber(i + 1), wake: func() { told = append(told, i) }})
 		}
 		for _, i := range []int{4, 6, 5, 2, 0, 3, 1} { // the order of arrival is not that of the table
 			d.joinQueue(all[i])

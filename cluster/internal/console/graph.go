@@ -53,31 +53,31 @@ type arrow struct {
 // deadlocks are the known deadlocks that the viewer may see.
 type deadlocks struct {
 	texts []string
-	waits map[schema.Ticket]bool
+	waits map[schema.QueueNumber]bool
 	holds map[schema.Fence]bool
 	ahead map[string][]*schema.Wait // by lock: waiters that block a later one in the queue
 }
 
 func deadlocksOf(t schema.Table) deadlocks {
-	d := deadlocks{waits: make(map[schema.Ticket]bool), holds: make(map[schema.Fence]bool), ahead: make(map[string][]*schema.Wait)}
+	d := deadlocks{waits: make(map[schema.QueueNumber]bool), holds: make(map[schema.Fence]bool), ahead: make(map[string][]*schema.Wait)}
 	if len(t.Deadlocks) == 0 {
 		return d
 	}
-	waits := make(map[schema.Ticket]*schema.Wait)
+	waits := make(map[schema.QueueNumber]*schema.Wait)
 	for _, w := range t.Waits {
-		waits[w.Ticket] = w
+		waits[w.QueueNumber] = w
 	}
 	names := rowNames(t, waits)
 	for _, c := range t.Deadlocks {
-		if slices.ContainsFunc(c.Links, func(l schema.Link) bool { return waits[l.Ticket] == nil }) {
+		if slices.ContainsFunc(c.Links, func(l schema.Link) bool { return waits[l.QueueNumber] == nil }) {
 			continue
 		}
 		d.texts = append(d.texts, names.Replace(c.Text))
 		for i, l := range c.Links {
-			d.waits[l.Ticket], d.holds[l.Outer] = true, true
+			d.waits[l.QueueNumber], d.holds[l.Outer] = true, true
 			if next := c.Links[(i+1)%len(c.Links)]; next.Outer == 0 {
-				lock := waits[l.Ticket].Request.Locks[l.Lock]
-				d.ahead[lock] = append(d.ahead[lock], waits[next.Ticket])
+				lock := waits[l.QueueNumber].Request.Locks[l.Lock]
+				d.ahead[lock] = append(d.ahead[lock], waits[next.QueueNumber])
 			}
 		}
 	}
@@ -85,7 +85,7 @@ func deadlocksOf(t schema.Table) deadlocks {
 }
 
 // rowNames replaces the owners in the texts of deadlocks with the names that the rows show.
-func rowNames(t schema.Table, waits map[schema.Ticket]*schema.Wait) *strings.Replacer {
+func rowNames(t schema.Table, waits map[schema.QueueNumber]*schema.Wait) *strings.Replacer {
 	names, outer := make(map[string]string), make(map[schema.Fence]bool)
 	add := func(owner, user string, p schema.Process) {
 		if ident.UserOf(owner) != owner { // a name that a person has chosen could be any word of the text
@@ -95,7 +95,7 @@ func rowNames(t schema.Table, waits map[schema.Ticket]*schema.Wait) *strings.Rep
 	for _, c := range t.Deadlocks {
 		for _, l := range c.Links {
 			outer[l.Outer] = true
-			if w := waits[l.Ticket]; w != nil {
+			if w := waits[l.QueueNumber]; w != nil {
 				add(w.Request.Owner, w.Request.UserName(), w.Request.Process)
 			}
 		}
@@ -113,7 +113,7 @@ func rowNames(t schema.Table, waits map[schema.Ticket]*schema.Wait) *strings.Rep
 }
 
 func (d deadlocks) hasHold(h *schema.Hold) bool { return d.holds[h.Fence] }
-func (d deadlocks) hasWait(w *schema.Wait) bool { return d.waits[w.Ticket] }
+func (d deadlocks) hasWait(w *schema.Wait) bool { return d.waits[w.QueueNumber] }
 
 func graphOf(t schema.Table) graph {
 	queues, stuck := queuesOf(t), deadlocksOf(t)

@@ -56,9 +56,9 @@ const maxBroadcast = 1000
 // broadcast encodes a report. If the holds and waiters of the process do not all fit, it leaves some out.
 func broadcast(gone schema.ProcessGone) []byte {
 	b := encoded(gone)
-	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.Tickets) > 1 {
-		if n := len(gone.Tickets); n > 0 { // drop waiters first, because they block nobody
-			gone.Tickets = gone.Tickets[:n/2]
+	for len(b) > maxBroadcast && len(gone.Fences)+len(gone.QueueNumbers) > 1 {
+		if n := len(gone.QueueNumbers); n > 0 { // drop waiters first, because they block nobody
+			gone.QueueNumbers = gone.QueueNumbers[:n/2]
 		} else {
 			gone.Fences = gone.Fences[:len(gone.Fences)/2]
 		}

@@ -166,7 +166,7 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 						if report.Process != p {
 							t.Errorf("got a report about %+v, want %+v", report.Process, p)
 						}
-						freed += len(report.Fences) + len(report.Tickets)
+						freed += len(report.Fences) + len(report.QueueNumbers)
 						return nil
 					},
 				}, "here")
@@ -186,7 +186,7 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 				}
 				w.Note([]schema.Event{
 					{Kind: schema.EventGranted, Fence: 1, Process: p, Autounlock: true},
-					{Kind: schema.EventQueued, Ticket: 2, Process: p, Autounlock: true},
+					{Kind: schema.EventQueued, QueueNumber: 2, Process: p, Autounlock: true},
 				})
 				for i, s := range test.steps {
 					settle()
@@ -203,7 +203,7 @@ func TestAProcessInAContainerIsLookedUpAgain(t *testing.T) {
 				}
 				c.mu.Unlock()
 
-				w.Note([]schema.Event{{Kind: schema.EventReleased, Fence: 1}, {Kind: schema.EventWithdrawn, Ticket: 2}})
+				w.Note([]schema.Event{{Kind: schema.EventReleased, Fence: 1}, {Kind: schema.EventWithdrawn, QueueNumber: 2}})
 				settle()
 				c.lookups = 0
 				c.mu.Unlock()
@@ -234,10 +234,10 @@ func TestMovedHoldKeepsItsWatchAndItsAnchor(t *testing.T) {
 		w.Note([]schema.Event{{Kind: schema.EventGranted, Fence: 1, Process: from, Autounlock: true}})
 		w.died(Probed(from))
 		synctest.Wait()
-		fences, tickets := w.Known()
+		fences, queueNumbers := w.Known()
 		w.Note([]schema.Event{{Kind: schema.EventRenewed, Fence: 1, Process: to, Autounlock: true}})
 		lift := w.Anchor(1, func() { t.Error("the anchor was closed") })
-		w.Adopt([]Hold{{Process: from, Fence: 1}}, fences, tickets)
+		w.Adopt([]Hold{{Process: from, Fence: 1}}, fences, queueNumbers)
 		<-reports
 		synctest.Wait()
 		lift()
@@ -288,9 +288,9 @@ func TestRestartedNodeWaitsForAnchors(t *testing.T) {
 // Without an anchor, the node cannot know whether the rest of a job has outlived the process of its hold.
 func TestDeathBeforeTheFirstAnchorLeavesTimeForAMove(t *testing.T) {
 	p := schema.Process{Host: "here", PID: 7, Start: 3}
-	queued := []schema.Event{{Kind: schema.EventQueued, Ticket: 4, Process: p, Autounlock: true}}
+	queued := []schema.Event{{Kind: schema.EventQueued, QueueNumber: 4, Process: p, Autounlock: true}}
 	grant := func(anchors bool) []schema.Event {
-		return []schema.Event{{Kind: schema.EventGranted, Fence: 1, Ticket: 4, Process: p, Autounlock: true, Anchors: anchors}}
+		return []schema.Event{{Kind: schema.EventGranted, Fence: 1, QueueNumber: 4, Process: p, Autounlock: true, Anchors: anchors}}
 	}
 	adopt := func(w *Watch) { w.Adopt([]Hold{{Process: p, Fence: 1, Anchors: true}}, nil, nil) }
 	for name, c := range map[string]struct {

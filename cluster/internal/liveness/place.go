@@ -106,11 +106,11 @@ func (p Place) Lost(q schema.Process) bool {
 
 // Hold is a hold or a waiter that ends with a process. A waiter has no Fence.
 type Hold struct {
-	Process schema.Process
-	Fence   schema.Fence
-	Ticket  schema.Ticket
-	Unsure  string `json:",omitempty"` // see schema.Hold.Unsure
-	Anchors bool   `json:",omitempty"` // see schema.Acquire.Anchors
+	Process     schema.Process
+	Fence       schema.Fence
+	QueueNumber schema.QueueNumber `json:"Ticket"`
+	Unsure      string             `json:",omitempty"` // see schema.Hold.Unsure
+	Anchors     bool               `json:",omitempty"` // see schema.Acquire.Anchors
 
 	WantsExit bool `json:",omitempty"` // see schema.Hold.WantsExit
 
@@ -132,7 +132,7 @@ func HeldBy(p Place, holds []*schema.Hold, waits []*schema.Wait) []Hold {
 	}
 	for _, w := range waits {
 		if w.Request.Autounlock && p.Has(w.Request.Process) {
-			list = append(list, Hold{Process: w.Request.Process, Ticket: w.Ticket, Locks: lockKeys(w.Request.Locks)})
+			list = append(list, Hold{Process: w.Request.Process, QueueNumber: w.QueueNumber, Locks: lockKeys(w.Request.Locks)})
 		}
 	}
 	return list

@@ -22,7 +22,7 @@ func TestNodeThatMissedACancelDoesNotQueueAgain(t *testing.T) {
 	sent := pt.route.take()[0]
 	queued := apply(sent.Ask, sent.Command)
 	pt.pending.Answer(sent.Ask, queued)
-	apply(schema.Ask{}, schema.Cancel{Tickets: []schema.Ticket{queued.Ticket}, By: "root"})
+	apply(schema.Ask{}, schema.Cancel{QueueNumbers: []schema.QueueNumber{queued.QueueNumber}, By: "root"})
 
 	states := pt.pending.ClaimStates()
 	states[0].ReadFrom(&m.View)

@@ -182,7 +182,7 @@ func (c *Claim) answerFromEvents() (res schema.Result, again bool) {
 	case e.Kind == schema.EventReleased, e.Kind == schema.EventSuspended, e.Kind == schema.EventGranted, e.Kind == schema.EventEnding, e.Kind == schema.EventDeadlock:
 		return res, true
 	default:
-		return schema.Result{Code: schema.Queued, Ticket: e.Ticket}, false
+		return schema.Result{Code: schema.Queued, QueueNumber: e.QueueNumber}, false
 	}
 }
 

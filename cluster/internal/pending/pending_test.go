@@ -110,7 +110,7 @@ var (
 	evNodeGone   = schema.Event{Kind: schema.EventWithdrawn, Cause: schema.CauseNodeGone}
 
 	resGranted = schema.Result{Code: schema.Granted, Fence: 5, Locks: []string{"a"}}
-	resQueued  = schema.Result{Code: schema.Queued, Ticket: 3}
+	resQueued  = schema.Result{Code: schema.Queued, QueueNumber: 3}
 	resDone    = schema.Result{Code: schema.Done}
 )
 

@@ -82,7 +82,7 @@ func (s *ClaimState) ReadFrom(m *fsm.View) {
 	}
 	s.CancelledBy = m.CancelledBy(s.Ask, s.Owner, s.ID)
 	s.Waiting = wait != nil
-	s.Warned = s.Waiting && m.Warned(wait.Ticket)
+	s.Warned = s.Waiting && m.Warned(wait.QueueNumber)
 }
 
 // end returns the event that ended a request which is no longer in the table. The second result is

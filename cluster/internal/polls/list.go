@@ -32,7 +32,7 @@ func (p *Polls) scan() {
 	}
 	for _, w := range table.Waits() {
 		if w.Request.Autounlock && p.shouldPoll(w.Request.Process) {
-			list = append(list, liveness.Hold{Process: w.Request.Process, Ticket: w.Ticket})
+			list = append(list, liveness.Hold{Process: w.Request.Process, QueueNumber: w.QueueNumber})
 		}
 	}
 	p.fill(list)
@@ -47,7 +47,7 @@ func (p *Polls) fill(list []liveness.Hold) {
 		if c.Fence != 0 {
 			p.addFence(c.Process, c.Fence)
 		} else {
-			p.addTicket(c.Process, c.Ticket)
+			p.addWaiter(c.Process, c.QueueNumber)
 		}
 	}
 	p.filled = true
@@ -70,8 +70,8 @@ func (p *Polls) fill(list []liveness.Hold) {
 		for f := range t.fences {
 			t.fences[f] = time.Time{}
 		}
-		for k := range t.tickets {
-			t.tickets[k] = time.Time{}
+		for k := range t.queueNumbers {
+			t.queueNumbers[k] = time.Time{}
 		}
 	}
 }
@@ -92,28 +92,28 @@ func (p *Polls) follow(events []schema.Event) {
 		switch e.Kind {
 		case schema.EventQueued:
 			if e.Autounlock {
-				p.addTicket(e.Process, e.Ticket)
+				p.addWaiter(e.Process, e.QueueNumber)
 			}
 		case schema.EventGranted:
-			p.dropTicket(e.Ticket)
+			p.dropWaiter(e.QueueNumber)
 			if e.Autounlock {
 				p.addFence(e.Process, e.Fence)
 			}
 		case schema.EventRenewed:
 			p.dropFence(e.Fence)
-			p.dropTicket(e.Ticket)
+			p.dropWaiter(e.QueueNumber)
 			if e.Autounlock && e.Fence != 0 {
 				p.addFence(e.Process, e.Fence)
 			} else if e.Autounlock {
-				p.addTicket(e.Process, e.Ticket)
+				p.addWaiter(e.Process, e.QueueNumber)
 			}
 		case schema.EventReleased, schema.EventSuspended:
 			p.dropFence(e.Fence)
 		case schema.EventWithdrawn:
-			p.dropTicket(e.Ticket)
+			p.dropWaiter(e.QueueNumber)
 		case schema.EventSuperseded:
 			if e.Cause == schema.CauseOwner {
-				p.dropTicket(e.Ticket)
+				p.dropWaiter(e.QueueNumber)
 			}
 		}
 	}
@@ -142,7 +142,7 @@ func (p *Polls) process(q schema.Process) *polled {
 	}
 	t := &polled{
 		process: q, host: h, ringIndex: len(p.ring),
-		fences: make(map[schema.Fence]time.Time), tickets: make(map[schema.Ticket]time.Time),
+		fences: make(map[schema.Fence]time.Time), queueNumbers: make(map[schema.QueueNumber]time.Time),
 		dead: make(map[netip.Addr]time.Time),
 	}
 	p.all[q] = t
@@ -159,11 +159,11 @@ func (p *Polls) addFence(q schema.Process, f schema.Fence) {
 	}
 }
 
-func (p *Polls) addTicket(q schema.Process, k schema.Ticket) {
-	if t := p.process(q); t != nil && p.tickets[k] != t {
-		p.dropTicket(k)
-		t.tickets[k] = time.Now()
-		p.tickets[k] = t
+func (p *Polls) addWaiter(q schema.Process, k schema.QueueNumber) {
+	if t := p.process(q); t != nil && p.queueNumbers[k] != t {
+		p.dropWaiter(k)
+		t.queueNumbers[k] = time.Now()
+		p.queueNumbers[k] = t
 	}
 }
 
@@ -175,17 +175,17 @@ func (p *Polls) dropFence(f schema.Fence) {
 	}
 }
 
-func (p *Polls) dropTicket(k schema.Ticket) {
-	if t := p.tickets[k]; t != nil {
-		delete(p.tickets, k)
-		delete(t.tickets, k)
+func (p *Polls) dropWaiter(k schema.QueueNumber) {
+	if t := p.queueNumbers[k]; t != nil {
+		delete(p.queueNumbers, k)
+		delete(t.queueNumbers, k)
 		p.dropIfUnused(t)
 	}
 }
 
 // dropIfUnused forgets a process that has no holds or waiters left.
 func (p *Polls) dropIfUnused(t *polled) {
-	if len(t.fences)+len(t.tickets) > 0 {
+	if len(t.fences)+len(t.queueNumbers) > 0 {
 		return
 	}
 	delete(p.all, t.process)

@@ -80,45 +80,45 @@ type Polls struct {
 	failed    bool   // Open has failed; this is logged only once
 	sifted    time.Time
 
-	mu          sync.Mutex
-	filled      bool           // fill has added the result of the latest scan
-	asked       bool           // a question has been sent
-	backlog     []schema.Event // events that came before filled was set
-	scanned     time.Time
-	lost        int // the result of Lost at the last scan
-	all         map[schema.Process]*polled
-	ring        []*polled // the processes in all that do not rest, in the order in which the leader asks about them
-	turn        int       // index in ring of the next process to ask about
-	pids        map[int32][]*polled
-	fences      map[schema.Fence]*polled
-	tickets     map[schema.Ticket]*polled
-	hosts       map[string]*remoteHost
-	lookupQueue []*remoteHost // hosts whose addresses must be looked up
-	lookups     int           // number of lookups under way
+	mu           sync.Mutex
+	filled       bool           // fill has added the result of the latest scan
+	asked        bool           // a question has been sent
+	backlog      []schema.Event // events that came before filled was set
+	scanned      time.Time
+	lost         int // the result of Lost at the last scan
+	all          map[schema.Process]*polled
+	ring         []*polled // the processes in all that do not rest, in the order in which the leader asks about them
+	turn         int       // index in ring of the next process to ask about
+	pids         map[int32][]*polled
+	fences       map[schema.Fence]*polled
+	queueNumbers map[schema.QueueNumber]*polled
+	hosts        map[string]*remoteHost
+	lookupQueue  []*remoteHost // hosts whose addresses must be looked up
+	lookups      int           // number of lookups under way
 }
 
 // polled is a process that the leader asks about.
 type polled struct {
-	process   schema.Process
-	host      *remoteHost
-	ringIndex int                        // index in Polls.ring, or resting
-	fences    map[schema.Fence]time.Time // when the leader learned of each hold
-	tickets   map[schema.Ticket]time.Time
-	asks      int                      // number of questions so far; selects the next address to ask
-	asked     time.Time                // time of the latest question
-	dead      map[netip.Addr]time.Time // the addresses that say it is dead, and when each said so last
+	process      schema.Process
+	host         *remoteHost
+	ringIndex    int                        // index in Polls.ring, or resting
+	fences       map[schema.Fence]time.Time // when the leader learned of each hold
+	queueNumbers map[schema.QueueNumber]time.Time
+	asks         int                      // number of questions so far; selects the next address to ask
+	asked        time.Time                // time of the latest question
+	dead         map[netip.Addr]time.Time // the addresses that say it is dead, and when each said so last
 }
 
 // New makes Polls that ask about nothing yet: see [Polls.Run].
 func New(c Config) *Polls {
 	return &Polls{
-		Config:    c,
-		nodeHosts: &nodeHosts{Config: c},
-		all:       make(map[schema.Process]*polled),
-		pids:      make(map[int32][]*polled),
-		fences:    make(map[schema.Fence]*polled),
-		tickets:   make(map[schema.Ticket]*polled),
-		hosts:     make(map[string]*remoteHost),
+		Config:       c,
+		nodeHosts:    &nodeHosts{Config: c},
+		all:          make(map[schema.Process]*polled),
+		pids:         make(map[int32][]*polled),
+		fences:       make(map[schema.Fence]*polled),
+		queueNumbers: make(map[schema.QueueNumber]*polled),
+		hosts:        make(map[string]*remoteHost),
 	}
 }
 
@@ -152,7 +152,7 @@ func (p *Polls) Processes() int {
 func (p *Polls) Empty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.all)+len(p.ring)+len(p.pids)+len(p.fences)+len(p.tickets)+len(p.hosts)+p.lookups == 0
+	return len(p.all)+len(p.ring)+len(p.pids)+len(p.fences)+len(p.queueNumbers)+len(p.hosts)+p.lookups == 0
 }
 
 func (p *Polls) close() {
@@ -286,8 +286,8 @@ func (p *Polls) report(ctx context.Context, q schema.Process) {
 				p.dropFence(f)
 			}
 		}
-		for _, t := range gone.Tickets {
-			p.dropTicket(t)
+		for _, t := range gone.QueueNumbers {
+			p.dropWaiter(t)
 		}
 		p.mu.Unlock()
 	}
@@ -308,12 +308,12 @@ func (p *Polls) deathOf(q schema.Process) (gone schema.ProcessGone, ok bool) {
 			gone.Fences = append(gone.Fences, f)
 		}
 	}
-	for k, since := range t.tickets {
-		if len(gone.Tickets) < liveness.MaxReport && since.Before(before) {
-			gone.Tickets = append(gone.Tickets, k)
+	for k, since := range t.queueNumbers {
+		if len(gone.QueueNumbers) < liveness.MaxReport && since.Before(before) {
+			gone.QueueNumbers = append(gone.QueueNumbers, k)
 		}
 	}
 	slices.Sort(gone.Fences)
-	slices.Sort(gone.Tickets)
-	return gone, len(gone.Fences)+len(gone.Tickets) > 0
+	slices.Sort(gone.QueueNumbers)
+	return gone, len(gone.Fences)+len(gone.QueueNumbers) > 0
 }

@@ -55,7 +55,7 @@ func (t *polled) hasOnly(overdue map[schema.Fence]bool) bool {
 			return false
 		}
 	}
-	return len(t.tickets) == 0
+	return len(t.queueNumbers) == 0
 }
 
 func (p *Polls) leaveRing(t *polled) {

@@ -27,16 +27,16 @@ func TestBatchesAreBounded(t *testing.T) {
 		return list
 	}
 	fences := make([]schema.Fence, schema.MaxNamed)
-	tickets := make([]schema.Ticket, schema.MaxNamed)
+	queueNumbers := make([]schema.QueueNumber, schema.MaxNamed)
 	incarnations := make([]schema.Incarnation, schema.MaxNamed)
 	for i := range fences {
-		fences[i], tickets[i], incarnations[i] = ^schema.Fence(0), ^schema.Ticket(0), ^schema.Incarnation(0)
+		fences[i], queueNumbers[i], incarnations[i] = ^schema.Fence(0), ^schema.QueueNumber(0), ^schema.Incarnation(0)
 	}
 	mixes := map[string][]schema.Command{
 		"small":   {schema.Tick{}},
 		"usual":   {schema.Acquire{Owner: "amy", Locks: []string{"a"}}, schema.Release{Owner: "amy", Locks: []string{"a"}}},
 		"largest": {schema.Acquire{Owner: strings.Repeat("o", schema.MaxOwner), Locks: names(schema.MaxLocks, schema.MaxName), Process: schema.Process{Host: strings.Repeat("h", schema.MaxHost), PID: 1, Boot: strings.Repeat("b", schema.MaxHost)}}},
-		"deaths":  {schema.ProcessGone{Process: schema.Process{Host: strings.Repeat("h", schema.MaxHost), PID: 1}, Fences: fences, Tickets: tickets}},
+		"deaths":  {schema.ProcessGone{Process: schema.Process{Host: strings.Repeat("h", schema.MaxHost), PID: 1}, Fences: fences, QueueNumbers: queueNumbers}},
 		"suspensions": {
 			schema.Suspend{Fence: 1, By: strings.Repeat("o", schema.MaxOwner), Context: strings.Repeat("c", schema.MaxContext), ContextID: strings.Repeat("i", 32)},
 			schema.Resume{Fence: 1, By: "amy", Owner: strings.Repeat("o", schema.MaxOwner)},

@@ -24,7 +24,7 @@ func TestFlawIsReportedUntilItHasPassed(t *testing.T) {
 		if err != nil || r.Flaw() == nil {
 			t.Fatalf("got the error %v and the flaw %v, want only a flaw", err, r.Flaw())
 		}
-		r.Apply(&raft.Log{Index: 2, Data: entryOf(2, schema.UseFormat{Format: schema.LatestFormat}, schema.Cancel{Tickets: []schema.Ticket{1}, By: "root"})})
+		r.Apply(&raft.Log{Index: 2, Data: entryOf(2, schema.UseFormat{Format: schema.LatestFormat}, schema.Cancel{QueueNumbers: []schema.QueueNumber{1}, By: "root"})})
 		time.Sleep(recheckEvery)
 		r.Recheck()
 		if r.Flaw() != nil {

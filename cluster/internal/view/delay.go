@@ -20,7 +20,7 @@ func AddDelays(waiters []api.Waiter, view func(func(*fsm.View)), sees func(locks
 	for part := range slices.Chunk(waiters, delaysPerView) {
 		view(func(m *fsm.View) {
 			for i := range part {
-				if w := m.Waiter(schema.Ticket(part[i].Ticket)); w != nil {
+				if w := m.Waiter(schema.QueueNumber(part[i].Ticket)); w != nil {
 					part[i].Delay = delayOf(m, w)
 				}
 			}

@@ -199,7 +199,7 @@ func (n *Node) Report(context.Context, bool) (s api.Status, err error) {
 		s, err = f.Status, f.Failure
 		if s.Role != "agent" {
 			c := n.m.Counts()
-			s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.Ticket), Orders: len(f.Orders)}
+			s.Counts = &api.TableCounts{Locks: c.Locks, Holds: c.Holds, Waits: c.Waits, Fence: uint64(c.Fence), Ticket: uint64(c.QueueNumber), Orders: len(f.Orders)}
 		}
 	})
 	return s, err
