@@ -75,9 +75,9 @@ func TestEndsOfANamedHolderWithoutAStatus(t *testing.T) {
 func TestNamedGuestFailsIfTheEndOfItsParentEndsIt(t *testing.T) {
 	for format, want := range map[uint64]string{schema.FormatDeaths - 1: "", schema.FormatDeaths: "db:ann::1"} {
 		b := newJobBench(t, format)
-		guest, pass := b.underReservation(libraryRequest())
+		guest, ticket := b.underReservation(libraryRequest())
 		b.do(guest)
-		b.do(schema.Unreserve{Pass: pass, By: "pipeline"})
+		b.do(schema.Unreserve{Ticket: ticket, By: "pipeline"})
 		b.now += guest.Lease
 		b.do(schema.Tick{})
 		b.wantOpen(want)
@@ -88,7 +88,7 @@ func TestDeathOfAJobThatOffersATicketIsAFailure(t *testing.T) {
 	for steps, want := range map[string]string{"died gone": "db:ann::1", "promise gone": "db:ann::1", "promise left gone": ""} {
 		b := newJobBench(t, schema.FormatDeaths)
 		a := libraryRequest()
-		a.Notice, a.Guests, a.Terms = 5000, true, &schema.Terms{Pass: schema.Pass{Seal: schema.Seal{1}}}
+		a.Notice, a.Guests, a.Terms = 5000, true, &schema.Terms{Ticket: schema.Ticket{Seal: schema.Seal{1}}}
 		b.hold(a, steps)
 		b.wantOpen(want)
 	}
@@ -125,12 +125,12 @@ func TestRefusedWaiterHasFailedOnceWithOrWithoutItsReport(t *testing.T) {
 			a.ID, a.Call, a.Block = schema.RequestID{1}, schema.Call{Name: "export", Digest: 7}, true
 			a.Mode, a.Slots, a.Terms = schema.Slots, 2, &schema.Terms{Take: 2}
 			var refusal schema.Command = schema.SetSlots{Lock: "db", Count: 1}
-			terms := schema.Terms{Take: 2, Reason: "test", Pass: schema.Pass{Seal: schema.Seal{1}}}
+			terms := schema.Terms{Take: 2, Reason: "test", Ticket: schema.Ticket{Seal: schema.Seal{1}}}
 			parent := b.do(schema.Acquire{Owner: "pipeline", Locks: a.Locks, Mode: schema.Slots, Slots: 2, Limit: aDay, Extras: schema.Extras{Terms: &terms}})
 			if how == "its parent ends" {
-				a.Terms.Pass = schema.Pass{Fence: parent.Fence, Seal: schema.Seal{1}}
+				a.Terms.Ticket = schema.Ticket{Fence: parent.Fence, Seal: schema.Seal{1}}
 				b.do(schema.Acquire{Owner: "bob", Locks: a.Locks, Mode: schema.Slots, Slots: 2, Extras: schema.Extras{Terms: a.Terms}})
-				refusal = schema.Unreserve{Pass: a.Terms.Pass, By: "pipeline"}
+				refusal = schema.Unreserve{Ticket: a.Terms.Ticket, By: "pipeline"}
 			}
 			if r := b.do(a); r.Code != schema.Queued {
 				t.Fatalf("%s: %+v", how, r)

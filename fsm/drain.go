@@ -44,7 +44,7 @@ func (d drains) holdBack(a *schema.Acquire, jobs jobFinder) bool {
 	case own == nil:
 		return false
 	case d.format < formatSparedSteps:
-		return !a.Wants().Pass.Inner()
+		return !a.Wants().Ticket.Inner()
 	}
 	return !jobs.hasJob(a, func(_ schema.Fence, at schema.Origin) bool { return subset(own, d.sites.Covering(d.pauses, nil, at)) })
 }

@@ -101,7 +101,7 @@ func (d *drawer) chooseSubjects() {
 	}
 	if len(m.holds.claims) > 0 && !d.oneIn(4) {
 		h := oneOf(d, m.holds.claims...).hold
-		add(*h, h.Details(), h.Process, h.Details().Pass, schema.Selection{Lock: h.Locks[0]})
+		add(*h, h.Details(), h.Process, h.Details().Ticket, schema.Selection{Lock: h.Locks[0]})
 	}
 	if len(d.earlier) > 0 {
 		add(oneOf(d, d.earlier...))

@@ -46,8 +46,8 @@ func (f *farm) do(c schema.Command) {
 		}
 	}
 	for _, v := range out.Events {
-		if v.Kind == schema.EventGranted && v.Hold.Details().Pass.Reserves() {
-			f.do(schema.Reserve{Pass: schema.Pass{Fence: v.Fence, Seal: farmSeal}})
+		if v.Kind == schema.EventGranted && v.Hold.Details().Ticket.Reserves() {
+			f.do(schema.Reserve{Ticket: schema.Ticket{Fence: v.Fence, Seal: farmSeal}})
 		}
 	}
 }
@@ -108,12 +108,12 @@ func (f *farm) request() schema.Acquire {
 	}
 	switch reservation := f.pick((*schema.Hold).IsReserved); {
 	case reservation != nil && f.Intn(3) == 0:
-		a.Locks, terms = reservation.Locks, schema.Terms{Pass: schema.Pass{Fence: reservation.Fence, Seal: farmSeal}}
+		a.Locks, terms = reservation.Locks, schema.Terms{Ticket: schema.Ticket{Fence: reservation.Fence, Seal: farmSeal}}
 		if len(reservation.SlotsIn("lic")) > 0 {
 			terms.Take = uint32(f.Intn(3))
 		}
 	case a.Inside == nil && f.Intn(4) == 0:
-		terms.Pass.Seal = farmSeal
+		terms.Ticket.Seal = farmSeal
 	}
 	if terms != (schema.Terms{}) {
 		a.Terms = &terms
@@ -134,7 +134,7 @@ func (f *farm) end(mayEnd func(*schema.Hold) bool) bool {
 	case h == nil:
 		return false
 	case h.IsReserved():
-		f.do(schema.Unreserve{Pass: schema.Pass{Fence: h.Fence, Seal: farmSeal}, Locks: h.Locks, By: "ann"})
+		f.do(schema.Unreserve{Ticket: schema.Ticket{Fence: h.Fence, Seal: farmSeal}, Locks: h.Locks, By: "ann"})
 	default:
 		f.do(schema.Release{Fence: h.Fence})
 	}

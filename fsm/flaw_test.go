@@ -71,14 +71,14 @@ func TestDrainCoversNoWaiterWithoutAHost(t *testing.T) {
 func TestOnlyTablesWithTwoHoldersAreRefused(t *testing.T) {
 	const plain, slot, otherSlot, parent, part, otherPart = 1, 2, 3, 4, 5, 6
 	table := func() *Machine {
-		take := func(owner, lock string, pass schema.Pass) schema.Acquire {
-			return schema.Acquire{Owner: owner, Locks: []string{lock}, Mode: schema.Slots, Slots: 4, Extras: schema.Extras{Notice: 40, Terms: &schema.Terms{Take: 1, Pass: pass}}}
+		take := func(owner, lock string, ticket schema.Ticket) schema.Acquire {
+			return schema.Acquire{Owner: owner, Locks: []string{lock}, Mode: schema.Slots, Slots: 4, Extras: schema.Extras{Notice: 40, Terms: &schema.Terms{Take: 1, Ticket: ticket}}}
 		}
-		whole := take("ann", "q", schema.Pass{Seal: schema.Seal{1}})
+		whole := take("ann", "q", schema.Ticket{Seal: schema.Seal{1}})
 		whole.Guests, whole.Terms.Take = true, 2
 		m := New()
-		apply(m, schema.UseFormat{Format: schema.LatestFormat}, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, take("ann", "p", schema.Pass{}), take("bob", "p", schema.Pass{}),
-			whole, take("bob", "q", schema.Pass{Fence: parent, Seal: schema.Seal{1}}), take("cat", "q", schema.Pass{Fence: parent, Seal: schema.Seal{1}}), schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})
+		apply(m, schema.UseFormat{Format: schema.LatestFormat}, schema.Acquire{Owner: "ann", Locks: []string{"a"}}, take("ann", "p", schema.Ticket{}), take("bob", "p", schema.Ticket{}),
+			whole, take("bob", "q", schema.Ticket{Fence: parent, Seal: schema.Seal{1}}), take("cat", "q", schema.Ticket{Fence: parent, Seal: schema.Seal{1}}), schema.Acquire{Owner: "bob", Locks: []string{"a"}, Block: true})
 		return m
 	}
 	for _, c := range []struct {

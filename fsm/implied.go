@@ -14,7 +14,7 @@ const formatImpliedParts = 16
 // implyPart turns an ordinary request from inside a guest into one for a part, if the guest has what it wants. So a
 // script uses the locks of its ticket, and its parallel steps still exclude each other. It reports whether it has changed a.
 func (m *View) implyPart(a *schema.Acquire) bool {
-	if len(a.Inside) == 0 || len(m.guests) == 0 || m.format < formatImpliedParts || a.Wants().Pass != (schema.Pass{}) {
+	if len(a.Inside) == 0 || len(m.guests) == 0 || m.format < formatImpliedParts || a.Wants().Ticket != (schema.Ticket{}) {
 		return false
 	}
 	names := slices.Clone(a.Locks)
@@ -37,7 +37,7 @@ func (m *View) implyPart(a *schema.Acquire) bool {
 // isImpliedPart reports whether implyPart has made a request. A client asks for an awaited hold only together with Replace.
 func (m *View) isImpliedPart(a *schema.Acquire) bool {
 	t := a.Wants()
-	return m.format >= formatImpliedParts && a.Awaited && !t.Replace && t.Pass.Inner()
+	return m.format >= formatImpliedParts && a.Awaited && !t.Replace && t.Ticket.Inner()
 }
 
 // pausesPart reports whether a pause keeps a request for a part from one lock. It stops a step under a ticket like any other step.
@@ -57,7 +57,7 @@ func (m *View) asPartOf(a schema.Acquire, h *schema.Hold, names []string) (_ sch
 		return a, false
 	}
 	t := a.Wants()
-	t.Pass.Fence, t.Newest, t.Replace = h.Fence, false, false
+	t.Ticket.Fence, t.Newest, t.Replace = h.Fence, false, false
 	switch {
 	case a.Mode == schema.Slots:
 		t.Take = max(1, t.Take)

@@ -33,9 +33,9 @@ func TestDeadlocksOfStepsUnderATicketAreFound(t *testing.T) {
 		rng, m, simple := rand.New(rand.NewSource(seed)), New(), newTwin()
 		m.format, simple.format = formatImpliedParts, formatImpliedParts
 		reserve := schema.Acquire{Owner: "ann", ID: schema.RequestID{1}, Locks: []string{"a", "b", "p"}, Choice: schema.All}
-		reserve.Amounts, reserve.Terms = []schema.Amount{{}, {}, {Take: 2, Count: 3}}, &schema.Terms{Pass: schema.Pass{Seal: schema.Seal{1}}}
+		reserve.Amounts, reserve.Terms = []schema.Amount{{}, {}, {Take: 2, Count: 3}}, &schema.Terms{Ticket: schema.Ticket{Seal: schema.Seal{1}}}
 		guest := schema.Acquire{Owner: "script", ID: schema.RequestID{2}, Locks: []string{"a"}}
-		guest.Notice, guest.Terms = 40, &schema.Terms{Pass: schema.Pass{Fence: 1, Seal: schema.Seal{1}}}
+		guest.Notice, guest.Terms = 40, &schema.Terms{Ticket: schema.Ticket{Fence: 1, Seal: schema.Seal{1}}}
 		run := func(c schema.Command) {
 			e := schema.Entry{Proposals: []schema.Proposal{{Command: c}}}
 			got, want := m.Apply(e).Results[0], simple.apply(e).Results[0]

@@ -177,7 +177,7 @@ func (m *Machine) loseWaiter(cl *claim, cause schema.Cause) {
 // reports the failure, because that client may be dead.
 func (m *Machine) refuseWaiter(w *schema.Wait, cause schema.Cause, by string) {
 	m.dismiss(w, cause, by)
-	if cause == schema.CauseUnreserved && w.Request.Wants().Pass.Inner() && m.isEnded(w.Request.Parent()) {
+	if cause == schema.CauseUnreserved && w.Request.Wants().Ticket.Inner() && m.isEnded(w.Request.Parent()) {
 		m.excuse(w)
 		return
 	}

@@ -18,7 +18,7 @@ func tableWithPools(t testing.TB) *Machine {
 	t.Helper()
 	m := New()
 	apply(m, schema.UseFormat{Format: schema.FormatPools}, schema.SetSlots{Lock: "gpu", Count: 4, By: "root"},
-		withTerms("ann", schema.Terms{Take: 2, Reason: "demo", Pass: schema.Pass{Seal: schema.Seal{1}}}), withTerms("step", schema.Terms{Pass: schema.Pass{Fence: 1, Seal: schema.Seal{1}}}),
+		withTerms("ann", schema.Terms{Take: 2, Reason: "demo", Ticket: schema.Ticket{Seal: schema.Seal{1}}}), withTerms("step", schema.Terms{Ticket: schema.Ticket{Fence: 1, Seal: schema.Seal{1}}}),
 		withTerms("bob", schema.Terms{Take: 1}), withTerms("cat", schema.Terms{Take: 4, Newest: true}), withTerms("dan", schema.Terms{Take: 1}))
 	mustCheck(t, m)
 	return m
@@ -32,7 +32,7 @@ func TestCheckFindsDamagedPools(t *testing.T) {
 		"I25: queue number 1 can never":  func(m *Machine) { m.pools[0].Count = 3 },
 		"I26: two waiters":               func(m *Machine) { m.waits.byKey.get(2).wait.Request.Terms.Newest = true },
 		"I27: the reservation 1 has":     func(m *Machine) { m.Hold(1).Process.PID = 1 },
-		"I27: the guest 2 has no parent": func(m *Machine) { m.Hold(2).Detail.Pass.Fence = 9 },
+		"I27: the guest 2 has no parent": func(m *Machine) { m.Hold(2).Detail.Ticket.Fence = 9 },
 		"I27: the guest 2 has not bee":   func(m *Machine) { m.Hold(1).Ending = &schema.Ending{Cause: schema.CauseLimit} },
 	} {
 		m := tableWithPools(t)

@@ -25,7 +25,7 @@ type modelCall struct {
 	asked        []string
 	began, ended schema.Millis // true times
 	stamp        schema.Millis // ended, by the leader's clock
-	reservation  schema.Pass
+	reservation  schema.Ticket
 }
 
 // modelJob has a given name, or a program and either an implied name or a line.
@@ -91,16 +91,16 @@ func randomCall(rng *rand.Rand, n int) schema.Acquire {
 }
 
 // underReservation reserves one of the request's locks, if one is free, and makes the request its guest.
-func (b *jobBench) underReservation(a schema.Acquire) (schema.Acquire, schema.Pass) {
-	r := b.do(schema.Acquire{Owner: "pipeline", ID: a.ID, Locks: a.Locks, Limit: 100 * aDay, Extras: schema.Extras{Terms: &schema.Terms{Reason: "test", Pass: schema.Pass{Seal: schema.Seal{1}}}}})
+func (b *jobBench) underReservation(a schema.Acquire) (schema.Acquire, schema.Ticket) {
+	r := b.do(schema.Acquire{Owner: "pipeline", ID: a.ID, Locks: a.Locks, Limit: 100 * aDay, Extras: schema.Extras{Terms: &schema.Terms{Reason: "test", Ticket: schema.Ticket{Seal: schema.Seal{1}}}}})
 	if r.Code == schema.Refused {
 		b.Fatal(r.Reason)
 	}
 	if r.Code != schema.Granted {
-		return a, schema.Pass{}
+		return a, schema.Ticket{}
 	}
-	a.Locks, a.Terms = r.Locks, &schema.Terms{Pass: schema.Pass{Fence: r.Fence, Seal: schema.Seal{1}}}
-	return a, a.Terms.Pass
+	a.Locks, a.Terms = r.Locks, &schema.Terms{Ticket: schema.Ticket{Fence: r.Fence, Seal: schema.Seal{1}}}
+	return a, a.Terms.Ticket
 }
 
 // stepClock sets the leader's clock forward or back. No call is on its way meanwhile.
@@ -154,8 +154,8 @@ func TestRandomHistoriesCloseOnlyTheSameJob(t *testing.T) {
 				b.do(schema.Release{Fence: h.Fence, Exit: []schema.Exit{schema.Exited(0), schema.Accepted(24)}[ending%2]})
 				model.succeed(c)
 			}
-			if c.reservation != (schema.Pass{}) {
-				b.do(schema.Unreserve{Pass: c.reservation})
+			if c.reservation != (schema.Ticket{}) {
+				b.do(schema.Unreserve{Ticket: c.reservation})
 			}
 			if step%16 == 0 {
 				b.m = restored(t, b.m)

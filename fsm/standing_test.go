@@ -48,7 +48,7 @@ var traits = map[string]func(h *schema.Hold, host *schema.Host){
 	"suspended":   func(h *schema.Hold, _ *schema.Host) { h.Suspended = new(schema.Suspension) },
 	"reserved":    func(h *schema.Hold, _ *schema.Host) { h.Detail.Reserved = true },
 	"awaited":     func(h *schema.Hold, _ *schema.Host) { h.Detail.Awaited = true },
-	"guest":       func(h *schema.Hold, _ *schema.Host) { h.Detail.Pass = schema.Pass{Fence: 1, Seal: schema.Seal{1}} },
+	"guest":       func(h *schema.Hold, _ *schema.Host) { h.Detail.Ticket = schema.Ticket{Fence: 1, Seal: schema.Seal{1}} },
 	"new-contact": func(h *schema.Hold, _ *schema.Host) { h.Contact = schema.Contacts },
 	"new-state":   func(_ *schema.Hold, host *schema.Host) { host.State = 99 },
 }

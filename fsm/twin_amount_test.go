@@ -14,11 +14,11 @@ func (s *script) addAmounts(c schema.Command) schema.Command {
 	}
 	switch a := c.(type) {
 	case schema.Acquire:
-		if t := a.Wants(); t.Pass.Fence != 0 || s.next(6) == 0 {
+		if t := a.Wants(); t.Ticket.Fence != 0 || s.next(6) == 0 {
 			return a
 		}
 		a.Choice, a.Mode, a.Slots, a.Once, a.Retry, a.Age = schema.All, a.Mode%schema.Slots, 0, 0, false, 0
-		a.Terms = &schema.Terms{Pass: a.Wants().Pass}
+		a.Terms = &schema.Terms{Ticket: a.Wants().Ticket}
 		for _, name := range a.Locks {
 			amount := schema.Amount{Take: uint32(1 + s.next(2)), Count: uint32(4 + s.next(8))}
 			if name == "a" || s.next(16) == 0 {
@@ -40,7 +40,7 @@ func (s *script) addAmounts(c schema.Command) schema.Command {
 			return schema.HangUp{Ask: a.Ask, Grace: schema.Millis(s.next(4) * 100)}
 		}
 	case schema.Reserve:
-		return schema.Extend{Pass: a.Pass, For: schema.Millis(s.next(4) * 100)}
+		return schema.Extend{Ticket: a.Ticket, For: schema.Millis(s.next(4) * 100)}
 	case schema.NodeJoin, schema.Renew:
 		if s.next(2) == 0 {
 			return schema.Cancel{QueueNumbers: []schema.QueueNumber{s.table.queueNumber, schema.QueueNumber(s.next(20))}, By: "root"}
@@ -163,8 +163,8 @@ func (t *twin) amountCommand(c schema.Command) (r schema.Result) {
 		}
 		t.settle()
 	case schema.Extend:
-		r = t.reserve(c.Pass, nil)
-		if h := t.hold(c.Pass.Fence); r.Code == schema.Done && (h.Detail.Guests || t.tooLong(h.Locks, t.now+c.For-h.Granted, 0, h.Limit)) {
+		r = t.reserve(c.Ticket, nil)
+		if h := t.hold(c.Ticket.Fence); r.Code == schema.Done && (h.Detail.Guests || t.tooLong(h.Locks, t.now+c.For-h.Granted, 0, h.Limit)) {
 			return schema.Result{Code: schema.Refused}
 		} else if r.Code == schema.Done {
 			h.Limit = t.now + c.For - h.Granted

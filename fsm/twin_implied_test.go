@@ -41,7 +41,7 @@ func (t *twin) implyPart(a schema.Acquire) (_ schema.Acquire, isImplied bool) {
 	waits := slices.ContainsFunc(t.waits, func(w schema.Wait) bool {
 		return w.Request.Owner == a.Owner && w.Request.ID == a.ID && w.Request.Parent() == 0 && meet(w.Request.Locks, a.Locks)
 	})
-	if t.format < 16 || a.Wants().Pass != (schema.Pass{}) || hasHold || waits {
+	if t.format < 16 || a.Wants().Ticket != (schema.Ticket{}) || hasHold || waits {
 		return a, false
 	}
 	var passed []string
@@ -60,7 +60,7 @@ func (t *twin) implyPart(a schema.Acquire) (_ schema.Acquire, isImplied bool) {
 			return slices.Contains(passed, name) || !slices.Contains(h.Locks, name) || !t.hasShare(h, name, part.ShareOf(name))
 		})
 		passed = append(passed, h.Locks...)
-		terms.Pass.Fence, terms.Newest, terms.Replace, terms.Take = h.Fence, false, false, max(terms.Take, uint32(1-min(1, len(a.Amounts))))
+		terms.Ticket.Fence, terms.Newest, terms.Replace, terms.Take = h.Fence, false, false, max(terms.Take, uint32(1-min(1, len(a.Amounts))))
 		if part.Mode != schema.Slots && a.Amounts == nil {
 			part.Mode, part.Choice, terms.Take = schema.Exclusive, schema.Any, uint32(needed)
 		}

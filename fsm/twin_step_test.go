@@ -57,7 +57,7 @@ func (t *twin) hasJob(a schema.Acquire, match func(schema.Hold) bool) bool {
 
 func (t *twin) heldBackByDrain(a schema.Acquire) bool {
 	if t.format < 16 {
-		return t.drained(a.Process) && !a.Wants().Pass.Inner()
+		return t.drained(a.Process) && !a.Wants().Ticket.Inner()
 	}
 	return t.drained(a.Process) && !t.hasJob(a, func(h schema.Hold) bool { return h.Process.Host == a.Process.Host })
 }
@@ -114,5 +114,5 @@ func (t *twin) cancelOrphans() {
 // pausesPart reports whether a pause keeps a step under a ticket from a lock.
 func (t *twin) pausesPart(a schema.Acquire, name string) bool {
 	unsettled := twin{format: t.format, pauses: t.pauses}
-	return t.format >= 16 && a.Awaited && !a.Terms.Replace && a.Terms.Pass.Inner() && unsettled.pausedForSteps(name)
+	return t.format >= 16 && a.Awaited && !a.Terms.Replace && a.Terms.Ticket.Inner() && unsettled.pausedForSteps(name)
 }

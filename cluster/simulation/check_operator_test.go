@@ -46,7 +46,7 @@ func (f *fates) judgeCommands(m *fsm.Machine, e schema.Entry, o schema.Outcome) 
 		case schema.Cancel:
 			cancelled = append(cancelled, c.QueueNumbers...)
 		case schema.Extend:
-			f.noteExtension(f.holds[c.Pass.Fence], time.Duration(c.For)*time.Millisecond)
+			f.noteExtension(f.holds[c.Ticket.Fence], time.Duration(c.For)*time.Millisecond)
 		case schema.Dismiss:
 			f.dismissals = append(f.dismissals, dismissal{c, time.Now()})
 			clear(f.judgedCalls) // the monitor asks about all jobs again

@@ -43,10 +43,10 @@ func (j *fateJob) runReserve() error {
 	})
 	j.awaitEnd(nil)
 	p.do(func() { j.ended, j.releases = true, true })
-	var pass schema.Pass
-	p.do(func() { pass = schema.Pass{Fence: j.fence(), Seal: j.hold().Details().Pass.Seal} })
+	var ticket schema.Ticket
+	p.do(func() { ticket = schema.Ticket{Fence: j.fence(), Seal: j.hold().Details().Ticket.Seal} })
 	// Locker.Unreserve would spare the guests of its own process, and all jobs here share one.
-	f.submit(schema.Unreserve{Pass: pass, By: operator})
+	f.submit(schema.Unreserve{Ticket: ticket, By: operator})
 	return nil
 }
 

@@ -21,7 +21,7 @@ var nearAnswers = []nearCase{
 	near("It was renewed within", "failover", all(onDesk, vanished, shownAs(schema.StandingRenewed), func(s *scene) { s.h.renewed = ago(9) }),
 		func(s *scene) { s.h.renewed = ago(11) }, onAgent, shownAs(schema.StandingWatched)),
 	near("It is kept for guests", "reserve",
-		all(shownAs(schema.StandingReserved), func(s *scene) { s.h.Detail = &schema.Detail{Pass: schema.Pass{Seal: schema.Seal{1}}} }),
+		all(shownAs(schema.StandingReserved), func(s *scene) { s.h.Detail = &schema.Detail{Ticket: schema.Ticket{Seal: schema.Seal{1}}} }),
 		func(s *scene) { s.h.Ending = new(schema.Ending) }, func(s *scene) { s.options = nil }, shownAs(schema.StandingWatched)),
 
 	// Work that is undone.

@@ -77,7 +77,7 @@ func (b blow) cancelWaiters() {
 // extend is lockctl extend. The new end may be earlier than the old one.
 func (b blow) extend() {
 	h := b.job.hold()
-	c := schema.Extend{Pass: schema.Pass{Fence: h.Fence, Seal: h.Details().Pass.Seal}, For: 1 + millis(b.lasts)}
+	c := schema.Extend{Ticket: schema.Ticket{Fence: h.Fence, Seal: h.Details().Ticket.Seal}, For: 1 + millis(b.lasts)}
 	b.inBackground(func() { b.submit(c) })
 }
 

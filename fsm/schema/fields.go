@@ -145,11 +145,11 @@ func (c *SetSlots) Fields(f *wire.Fields) {
 }
 
 func (c *Reserve) fields(f *wire.Fields) {
-	passField(f, &c.Pass)
+	ticketField(f, &c.Ticket)
 }
 
 func (c *Unreserve) fields(f *wire.Fields) {
-	passField(f, &c.Pass)
+	ticketField(f, &c.Ticket)
 	namesField(f, &c.Locks)
 	f.Text(&c.By, MaxOwner, "user name")
 }
@@ -171,7 +171,7 @@ func (c *Cancel) fields(f *wire.Fields) {
 }
 
 func (c *Extend) fields(f *wire.Fields) {
-	passField(f, &c.Pass)
+	ticketField(f, &c.Ticket)
 	wire.NumberField(f, &c.For)
 }
 
@@ -245,7 +245,7 @@ func namesField(f *wire.Fields, v *[]string) { wire.Field(f, v, wire.AppendStrin
 
 func processField(f *wire.Fields, v *Process) { wire.Field(f, v, appendProcess, readProcess) }
 
-func passField(f *wire.Fields, v *Pass) { wire.Field(f, v, appendPass, readPass) }
+func ticketField(f *wire.Fields, v *Ticket) { wire.Field(f, v, appendTicket, readTicket) }
 
 func orderTimeField(f *wire.Fields, v *Millis) { wire.Field(f, v, wire.AppendNumber, readOrderTime) }
 

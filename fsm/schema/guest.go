@@ -11,8 +11,8 @@ import (
 // This file has the records for holds under other holds. A guest runs under a parent, and a reservation is a parent without
 // a holder. See Guests in the comment of package fsm.
 
-// IsInner reports whether the hold runs inside the job of its parent: see [Pass.Inner].
-func (h *Hold) IsInner() bool { return h.Detail != nil && h.Detail.Pass.Inner() }
+// IsInner reports whether the hold runs inside the job of its parent: see [Ticket.Inner].
+func (h *Hold) IsInner() bool { return h.Detail != nil && h.Detail.Ticket.Inner() }
 
 // ShowsTicket reports whether the hold is a guest that has shown the ticket of its parent.
 func (h *Hold) ShowsTicket() bool { return h.Under() != 0 && !h.IsInner() }
@@ -54,8 +54,8 @@ func (e *Ending) until(at Millis) Millis { return max(at, e.At) - e.At }
 // Extend is a [Reserve] that also sets a new end: the reservation lasts for this time from now on. The
 // new end may be earlier than the old one. Extend needs format 7.
 type Extend struct {
-	Pass Pass
-	For  Millis
+	Ticket Ticket
+	For    Millis
 }
 
 func (Extend) kind() byte { return kindExtend }
@@ -64,28 +64,28 @@ func (c Extend) validate() error {
 	if c.For == 0 || c.For > MaxTime {
 		return errors.New("the new time of the reservation is 0, or too long")
 	}
-	return c.Pass.validate()
+	return c.Ticket.validate()
 }
 
 // FormatGuests is the first format with Acquire.Guests, with parts, and with guests that are awaited.
 const FormatGuests = 7
 
-// Inner reports whether a guest with this Pass runs inside its parent's job, and shows no ticket.
-func (p Pass) Inner() bool { return p.Fence != 0 && p.Seal == Seal{} }
+// Inner reports whether a guest with this Ticket runs inside its parent's job, and shows no ticket.
+func (p Ticket) Inner() bool { return p.Fence != 0 && p.Seal == Seal{} }
 
 // Parent returns the fence of the hold under which the request wants to run, or 0.
 func (a *Acquire) Parent() Fence {
 	if a.Terms == nil {
 		return 0
 	}
-	return a.Terms.Pass.Fence
+	return a.Terms.Ticket.Fence
 }
 
 // Lingers reports whether the hold's job has ended, so that only its guests keep it.
 func (h *Hold) Lingers() bool { return h.IsReserved() && !h.IsReservation() }
 
 // IsReservation reports whether the hold is a reservation, or is about to become one.
-func (h *Hold) IsReservation() bool { return h.Details().Pass.Reserves() && !h.Detail.Guests }
+func (h *Hold) IsReservation() bool { return h.Details().Ticket.Reserves() && !h.Detail.Guests }
 
 // Divides reports whether the request is for a part of another hold.
 func (a *Acquire) Divides() bool { return a.Parent() != 0 && (a.Terms.Take > 0 || len(a.Amounts) > 0) }
@@ -101,8 +101,8 @@ func (h *Hold) SlotsIn(name string) []uint32 {
 // Seal is a hash of the secret in a reservation's ticket. The table never sees the secret itself.
 type Seal [16]byte
 
-// Pass stands for the ticket of a reservation. (A [Ticket] is the number of a waiter.)
-type Pass struct {
+// Ticket is the table's form of a reservation's ticket: it has the seal instead of the secret.
+type Ticket struct {
 	Fence Fence
 	Seal  Seal
 }
@@ -110,52 +110,52 @@ type Pass struct {
 // Reserve says that the ticket has reached its user. From now on, the reservation lasts without its
 // request, process and lease. The result has its Fence, Locks and Slots, or is NotHeld with a Reason.
 // Reserve may be repeated.
-type Reserve struct{ Pass Pass }
+type Reserve struct{ Ticket Ticket }
 
 // Unreserve ends a reservation, which must have all of Locks. Result.Ending is set if it lasts until
 // its guests have ended. The result is NotHeld, with a Reason, if the ticket is stale.
 type Unreserve struct {
-	Pass  Pass
-	Locks []string
-	By    string
+	Ticket Ticket
+	Locks  []string
+	By     string
 }
 
 func (Reserve) kind() byte { return kindReserve }
 
 func (Unreserve) kind() byte { return kindUnreserve }
 
-// ReasonStale is the Reason for a Pass that fits no reservation.
+// ReasonStale is the Reason for a Ticket that fits no reservation.
 const ReasonStale = "its reservation has ended, or it is not a ticket of this cluster"
 
-var errPass = errors.New("no ticket is given")
+var errNoTicket = errors.New("no ticket is given")
 
-func (p Pass) validate() error {
+func (p Ticket) validate() error {
 	if p.Fence == 0 || p.Seal == (Seal{}) {
-		return errPass
+		return errNoTicket
 	}
 	return nil
 }
 
 func (c Unreserve) validate() error {
-	return cmp.Or(c.Pass.validate(), checkNames(c.Locks), wire.CheckText("user name", c.By, MaxOwner))
+	return cmp.Or(c.Ticket.validate(), checkNames(c.Locks), wire.CheckText("user name", c.By, MaxOwner))
 }
 
-// Reserves reports whether a request or a hold with this Pass gives out a ticket: see [Hold.IsReservation].
-func (p Pass) Reserves() bool { return p.Fence == 0 && p.Seal != Seal{} }
+// Reserves reports whether a request or a hold with this Ticket gives out a ticket: see [Hold.IsReservation].
+func (p Ticket) Reserves() bool { return p.Fence == 0 && p.Seal != Seal{} }
 
 // Under returns the fence of a guest's parent, or 0.
 func (h *Hold) Under() Fence {
 	if h.Detail == nil {
 		return 0
 	}
-	return h.Detail.Pass.Fence
+	return h.Detail.Ticket.Fence
 }
 
 // IsReserved reports whether the hold is a reservation: see [Reserve].
 func (h *Hold) IsReserved() bool { return h.Detail != nil && h.Detail.Reserved }
 
-func appendPass(b []byte, p Pass) []byte {
+func appendTicket(b []byte, p Ticket) []byte {
 	return wire.AppendID(wire.AppendUvarints(b, p.Fence), p.Seal)
 }
 
-func readPass(r *wire.Reader) Pass { return Pass{Fence: Fence(r.Uvarint()), Seal: r.ID()} }
+func readTicket(r *wire.Reader) Ticket { return Ticket{Fence: Fence(r.Uvarint()), Seal: r.ID()} }

@@ -122,7 +122,7 @@ func (c Vouch) validate() error {
 
 func (c Reclaim) validate() error { return Unpause(c).validate() }
 
-func (c Reserve) validate() error { return c.Pass.validate() }
+func (c Reserve) validate() error { return c.Ticket.validate() }
 
 func (c NodesAway) validate() error { return checkNodes(c.Nodes) }
 
@@ -150,9 +150,9 @@ func (a Acquire) Validate() error {
 		return errSlots
 	case !a.Ages() && a.Age != 0:
 		return errors.New("an age is allowed only in a request to run once, or to drop older ones")
-	case a.Wants().Pass.Inner() && !a.Divides(), a.Guests && a.Wants().Pass == Pass{}:
-		return errPass
-	case (a.Wants().OwnSeal != Seal{}) != (a.Guests && a.Divides()), a.Guests && a.Wants().Pass.Inner():
+	case a.Wants().Ticket.Inner() && !a.Divides(), a.Guests && a.Wants().Ticket == Ticket{}:
+		return errNoTicket
+	case (a.Wants().OwnSeal != Seal{}) != (a.Guests && a.Divides()), a.Guests && a.Wants().Ticket.Inner():
 		return errors.New("a part that admits guests needs a ticket and a new secret, and no other request can have both")
 	}
 	return cmp.Or(checkNames(a.Locks), wire.CheckText("owner", a.Owner, MaxOwner), wire.CheckText("user name", a.User, MaxOwner), checkProcess(a.Process), a.rules().Check(),

@@ -27,9 +27,9 @@ func TestOnlyTheProvenUserChangesAReservationByName(t *testing.T) {
 		"one of two reservations": {ann, []Hold{own, own}, false},
 	} {
 		a := Open(Cluster{Holds: func(context.Context, HoldQuery) ([]Hold, error) { return c.holds, nil }}, hclog.NewNullLogger())
-		pass, err := a.OwnReservation(t.Context(), c.caller, 0, []string{"board"})
-		if IsDenied(err) == c.allowed || (pass == schema.Pass{Fence: 7, Seal: own.TicketSeal}) != c.allowed {
-			t.Errorf("%s: got %v, %v; want allowed: %v", name, pass, err, c.allowed)
+		ticket, err := a.OwnReservation(t.Context(), c.caller, 0, []string{"board"})
+		if IsDenied(err) == c.allowed || (ticket == schema.Ticket{Fence: 7, Seal: own.TicketSeal}) != c.allowed {
+			t.Errorf("%s: got %v, %v; want allowed: %v", name, ticket, err, c.allowed)
 		}
 	}
 }

@@ -22,8 +22,8 @@ func TestOwnReservationCanOnlyBeEndedAfterARestore(t *testing.T) {
 	seal := schema.Seal{1}
 	n := nodetest.New(t)
 	n.Apply(schema.UseFormat{Format: schema.LatestFormat}, nil)
-	fence := n.Apply(schema.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: schema.Extras{Terms: &schema.Terms{Pass: schema.Pass{Seal: seal}}}}, nil).Fence
-	n.Apply(schema.Reserve{Pass: schema.Pass{Fence: fence, Seal: seal}}, nil)
+	fence := n.Apply(schema.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: schema.Extras{Terms: &schema.Terms{Ticket: schema.Ticket{Seal: seal}}}}, nil).Fence
+	n.Apply(schema.Reserve{Ticket: schema.Ticket{Fence: fence, Seal: seal}}, nil)
 	n.Recover()
 
 	var caller access.Caller

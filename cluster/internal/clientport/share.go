@@ -74,7 +74,7 @@ func (s *session) joinShare(q *transport.Request) *transport.Fault {
 // continuesWork reports whether a request belongs to a job that already holds or waits.
 func (s *session) continuesWork(q *transport.Request) bool {
 	holds := q.Verb == transport.VerbRenew || len(s.held) > 0
-	nested := len(q.Inside) > 0 || lockPass(q).Fence != 0
+	nested := len(q.Inside) > 0 || lockTicket(q).Fence != 0
 	repeated := q.Returned || q.Turn > 1
 	return holds || nested || repeated
 }

@@ -41,7 +41,7 @@ func (p *page) waitLabels(q *schema.Acquire) []string {
 		labels = []string{slotAmount(max(terms.Take, 1))}
 	} else if terms.Take > 1 {
 		labels = append(labels, fmt.Sprintf("%d of its locks", terms.Take))
-	} else if len(q.Locks) == 1 && len(labels) == 0 && terms.Pass.Fence == 0 && p.allPools()[q.Locks[0]].Count > 0 {
+	} else if len(q.Locks) == 1 && len(labels) == 0 && terms.Ticket.Fence == 0 && p.allPools()[q.Locks[0]].Count > 0 {
 		labels = []string{"the whole pool"}
 	}
 	for i := range labels {
@@ -62,8 +62,8 @@ func (p *page) waitLabels(q *schema.Acquire) []string {
 	if terms.Newest {
 		labels = append(labels, "gives way to a newer request")
 	}
-	if terms.Pass.Fence != 0 {
-		labels = append(labels, p.guestLabel(terms.Pass.Fence))
+	if terms.Ticket.Fence != 0 {
+		labels = append(labels, p.guestLabel(terms.Ticket.Fence))
 	}
 	return labels
 }

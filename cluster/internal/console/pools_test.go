@@ -27,8 +27,8 @@ func TestPoolShowsSlotsQueueAndUsage(t *testing.T) {
 	s.Apply(schema.SetSlots{Lock: "idle", Count: schema.MaxSlots})
 	s.run(schema.Acquire{Owner: "ci", Locks: []string{"jobs"}, Mode: schema.Slots, Slots: 2}, 0, 0)
 	first := s.Apply(take("alice", 1, "gpu"))
-	pass := s.Reserve("bob", "gpu", 1, "<demo>", 2*time.Hour)
-	s.Apply(schema.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: schema.Extras{Terms: &schema.Terms{Pass: pass}}})
+	ticket := s.Reserve("bob", "gpu", 1, "<demo>", 2*time.Hour)
+	s.Apply(schema.Acquire{Owner: "guest", Locks: []string{"gpu"}, Extras: schema.Extras{Terms: &schema.Terms{Ticket: ticket}}})
 	s.Apply(take("carol", 3, "gpu"))
 	s.Take("eve", "farm1", 1, "gpu")
 	s.await(pools, "", "2 of 2 free") // only the history knows this pool, and a slow read of it is cached

@@ -445,7 +445,7 @@ func TestUsageLeavesOutGapsAndGuests(t *testing.T) {
 	simulate(t, func(t *testing.T, s *server) {
 		for i, user := range []string{"ann", "guest"} {
 			a := take(user, "rig")
-			a.Terms = &schema.Terms{Pass: schema.Pass{Fence: schema.Fence(i), Seal: schema.Seal{1}}}
+			a.Terms = &schema.Terms{Ticket: schema.Ticket{Fence: schema.Fence(i), Seal: schema.Seal{1}}}
 			s.do(a)
 		}
 		time.Sleep(3 * time.Second)

@@ -57,9 +57,9 @@ func newTable(tb testing.TB, seed uint64) *table {
 	m.do(1, schema.UseFormat{Format: schema.LatestFormat})
 	m.do(1, schema.SetSlots{Lock: "a/pool-0", Count: 3, PerUser: 2})
 	m.do(1, schema.SetSlots{Lock: "b/idle", Count: 2})
-	pass := schema.Pass{Seal: schema.Seal{1}}
-	pass.Fence = m.do(1, schema.Acquire{Owner: "h1_1_ann", Locks: []string{"a/reserved"}, Process: process(1, 1), Limit: 99_000, Extras: schema.Extras{Terms: &schema.Terms{Pass: pass}}}).Fence
-	m.do(1, schema.Reserve{Pass: pass})
+	ticket := schema.Ticket{Seal: schema.Seal{1}}
+	ticket.Fence = m.do(1, schema.Acquire{Owner: "h1_1_ann", Locks: []string{"a/reserved"}, Process: process(1, 1), Limit: 99_000, Extras: schema.Extras{Terms: &schema.Terms{Ticket: ticket}}}).Fence
+	m.do(1, schema.Reserve{Ticket: ticket})
 	saved := m.do(1, schema.Acquire{Owner: "h1_2_ann", Locks: []string{"a/saved\xff"}, Process: process(1, 2), Autounlock: true}).Fence
 	m.do(1, schema.Suspend{Fence: saved, By: "r\xf6\xf6t", Context: "/f\xff", ContextID: "1"})
 	for i := range 150 {

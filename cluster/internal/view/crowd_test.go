@@ -19,9 +19,9 @@ type crowd struct {
 	node   schema.Incarnation
 	boards []string
 
-	own, dir, board, licence, part schema.Fence // holds: own has no waiters
-	pass                           schema.Pass  // of the reservation of "rack"
-	waiter                         *schema.Wait // nested, for "licence"
+	own, dir, board, licence, part schema.Fence  // holds: own has no waiters
+	ticket                         schema.Ticket // of the reservation of "rack"
+	waiter                         *schema.Wait  // nested, for "licence"
 }
 
 var mine = schema.Process{Host: "mine", PID: 1}
@@ -48,8 +48,8 @@ func newCrowd(tb testing.TB, n, boards int) *crowd {
 	for range boards {
 		c.board = c.ask(want(c.boards...), failsOver).Fence
 	}
-	c.pass.Seal = schema.Seal{1}
-	c.pass.Fence = c.ask(want("rack"), c.guest).Fence
+	c.ticket.Seal = schema.Seal{1}
+	c.ticket.Fence = c.ask(want("rack"), c.guest).Fence
 	c.part = c.ask(want("rack"), c.guest, slot).Fence
 	for i := range n {
 		if i == n/2 {
@@ -117,11 +117,11 @@ func takeTurn(c *crowd) {
 func manyParts(tb testing.TB, n int) *crowd {
 	c := emptyCrowd(tb, 0)
 	c.do(schema.SetSlots{Lock: "rack", Count: uint32(n + 1)})
-	c.pass.Seal = schema.Seal{1}
-	c.pass.Fence = c.ask(want("rack"), c.guest, func(a *schema.Acquire) { a.Terms.Take = uint32(n + 1) }).Fence
+	c.ticket.Seal = schema.Seal{1}
+	c.ticket.Fence = c.ask(want("rack"), c.guest, func(a *schema.Acquire) { a.Terms.Take = uint32(n + 1) }).Fence
 	for i := range n {
-		ticket := schema.Pass{Fence: c.pass.Fence, Seal: schema.Seal{2, byte(i), byte(i >> 8)}}
-		under := func(a *schema.Acquire) { a.Terms.Pass = ticket }
+		ticket := schema.Ticket{Fence: c.ticket.Fence, Seal: schema.Seal{2, byte(i), byte(i >> 8)}}
+		under := func(a *schema.Acquire) { a.Terms.Ticket = ticket }
 		part := c.ask(want("rack"), c.guest, slot, failsOver, func(a *schema.Acquire) { a.Guests, a.Notice, a.Terms.OwnSeal = true, 1000, ticket.Seal })
 		guest := c.ask(want("rack"), under, slot)
 		c.ask(want("rack"), under, slot)
@@ -153,7 +153,7 @@ func slot(a *schema.Acquire)             { a.Terms.Take = 1 }
 func urgent(a *schema.Acquire)           { a.Priority = 10 }
 func onMine(a *schema.Acquire)           { a.Process, a.Owner, a.Notice = mine, "me", 1000 }
 func failsOver(a *schema.Acquire)        { a.Failover = failover }
-func (c *crowd) guest(a *schema.Acquire) { a.Terms.Pass = c.pass }
+func (c *crowd) guest(a *schema.Acquire) { a.Terms.Ticket = c.ticket }
 func inside(f schema.Fence) term {
 	return func(a *schema.Acquire) { a.Inside = []schema.Outer{{Fence: f}} }
 }

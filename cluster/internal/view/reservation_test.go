@@ -13,7 +13,7 @@ func TestReservationIsNoReplicaOfAService(t *testing.T) {
 	reserve := func(job string) schema.Acquire {
 		a := schema.Acquire{Owner: "a_1_ann", Locks: []string{"web"}, Call: schema.Call{Name: job, Digest: 1}}
 		a.Process, a.Autounlock, a.Lease = schema.Process{Host: "a", PID: 1}, true, 30_000
-		a.Terms = &schema.Terms{Pass: schema.Pass{Seal: seal}}
+		a.Terms = &schema.Terms{Ticket: schema.Ticket{Seal: seal}}
 		return a
 	}
 	for name, c := range map[string]struct {
@@ -22,7 +22,7 @@ func TestReservationIsNoReplicaOfAService(t *testing.T) {
 	}{
 		"new":                 {[]schema.Command{reserve("")}, "no job name"},
 		"new, of another job": {[]schema.Command{reserve("backup")}, "its job is backup"},
-		"finished":            {[]schema.Command{reserve(""), schema.Reserve{Pass: schema.Pass{Fence: 1, Seal: seal}}}, "reserv"},
+		"finished":            {[]schema.Command{reserve(""), schema.Reserve{Ticket: schema.Ticket{Fence: 1, Seal: seal}}}, "reserv"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := Service(&tableAfter(t, c.commands...).View, 5000, ServiceQuery{Lock: []byte("web"), Job: []byte("web")})

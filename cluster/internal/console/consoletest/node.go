@@ -139,11 +139,11 @@ func (n *Node) Take(owner, host string, pid int32, locks ...string) {
 }
 
 // Reserve reserves slots of a pool, or with 0 a whole lock. It returns the pass for guests.
-func (n *Node) Reserve(owner, lock string, slots uint32, reason string, d time.Duration) (pass schema.Pass) {
-	pass.Seal[0] = 1
-	terms := &schema.Terms{Take: slots, Reason: reason, Pass: pass}
-	pass.Fence = n.Apply(schema.Acquire{Owner: owner, Locks: []string{lock}, Limit: schema.Millis(d.Milliseconds()), Extras: schema.Extras{Terms: terms}}).Fence
-	return pass
+func (n *Node) Reserve(owner, lock string, slots uint32, reason string, d time.Duration) (ticket schema.Ticket) {
+	ticket.Seal[0] = 1
+	terms := &schema.Terms{Take: slots, Reason: reason, Ticket: ticket}
+	ticket.Fence = n.Apply(schema.Acquire{Owner: owner, Locks: []string{lock}, Limit: schema.Millis(d.Milliseconds()), Extras: schema.Extras{Terms: terms}}).Fence
+	return ticket
 }
 
 // Advance moves the table's time.
