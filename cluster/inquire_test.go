@@ -181,7 +181,7 @@ func TestSimulatedWaitingQuestionsGetTheirOwnAnswers(t *testing.T) {
 			{question.Question{Topic: question.Locks, Prefix: "a/"}, 1},
 			{question.Question{Topic: question.Locks, Prefix: "b/"}, 2},
 			{question.Question{Topic: question.Locks, User: "nobody"}, 0},
-			{question.Question{Topic: question.Locks, Sight: access.Sight{{Prefix: "c/", Hides: true}}}, 3},
+			{question.Question{Topic: question.Locks, Visibility: access.Visibility{{Prefix: "c/", Hides: true}}}, 3},
 			{question.Question{Topic: question.Waiters, Prefix: "a/"}, 0},
 		} {
 			asking.Go(func() {

@@ -47,7 +47,7 @@ func (v team) command(c schema.Command, m *Machine) schema.Command {
 		return a
 	case !isAcquire && n < 10:
 		return v.flood(schema.Acquire{Owner: "job", Block: true, Process: schema.Process{Host: [...]string{"h1", "h2", "h3"}[dice.Intn(3)]}})
-	case isAcquire && n < 14 && a.Parent() == 0 && !a.Job.Resumes: // the twin does not tell the sequels of users apart
+	case isAcquire && n < 14 && a.Parent() == 0 && !a.Job.Resumes: // the twin does not tell the continuations of users apart
 		return v.flood(a)
 	}
 	return c

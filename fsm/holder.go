@@ -33,7 +33,7 @@ func (m *Machine) noteCheckpoint(c schema.NoteCheckpoint) schema.Result {
 		d.Checkpoint, d.CheckpointTurn, d.Continues = c.Saved, c.Turn, d.Continues || c.Continues
 		d.Repeats = d.Repeats || c.Repeats
 		tellsBeginning := h.Details().CheckpointTurn == 0 || d.Continues != h.Details().Continues
-		if tellsBeginning && m.format >= schema.FormatSequels {
+		if tellsBeginning && m.format >= schema.FormatContinuations {
 			m.noteBeginning(&h, &d)
 		}
 		h.Detail = &d

@@ -29,7 +29,7 @@ func (m *View) entryTime() jobs.Time {
 	return jobs.Time{Now: m.now, Unix: m.unix, Clock: &m.clock, Format: m.format, Memory: m.memory}
 }
 
-func (m *Machine) jobClerk() *jobs.Clerk { return m.results.At(m.entryTime(), tableForJobs{m}) }
+func (m *Machine) jobTxn() *jobs.Txn { return m.results.At(m.entryTime(), tableForJobs{m}) }
 
 // tableForJobs answers the questions of the results.
 type tableForJobs struct{ *Machine }
@@ -60,7 +60,7 @@ func (m *Machine) giveUp(c schema.GiveUp) schema.Result {
 		m.endWait(cl, schema.EventWithdrawn, schema.CauseUndelivered)
 		m.events[len(m.events)-1].GaveUp = true
 	}
-	m.jobClerk().NoteGiveUp(&c)
+	m.jobTxn().NoteGiveUp(&c)
 	m.grantWaiters()
 	return result
 }
@@ -85,11 +85,11 @@ func (m *Machine) failCall(c schema.GiveUp) schema.Result {
 		}
 		isCancelled := m.format >= schema.FormatLateNews && m.CancelledBy(c.Ask, c.Owner, c.ID) != ""
 		if !isCancelled && !isKilledStep && !m.hasReturned(&c) {
-			m.jobClerk().NoteLost(&c, nil, schema.CauseUndelivered, reason)
+			m.jobTxn().NoteLost(&c, nil, schema.CauseUndelivered, reason)
 		}
 		return schema.Result{}
 	}
-	m.jobClerk().TakeBackLost(c.Owner, c.ID)
+	m.jobTxn().TakeBackLost(c.Owner, c.ID)
 	if isKilledStep {
 		m.excuse(cl.wait)
 	}
@@ -112,14 +112,14 @@ func (m *Machine) failCall(c schema.GiveUp) schema.Result {
 	}
 	e := &m.events[len(m.events)-1]
 	e.Cause, e.Exit, e.GaveUp = schema.CauseUndelivered, c.Exit, true
-	m.jobClerk().NoteFailedCall(&c, w)
+	m.jobTxn().NoteFailedCall(&c, w)
 	m.grantWaiters()
 	return schema.Result{}
 }
 
 // needsNoReport reports whether the table has the failure already, or would have skipped the call.
 func (m *Machine) needsNoReport(c *schema.GiveUp) bool {
-	if m.jobClerk().HasFailure(c) || m.isExcused(c) {
+	if m.jobTxn().HasFailure(c) || m.isExcused(c) {
 		return true
 	}
 	a, age, isReported := requestOf(c), c.Waited, c.Exit != schema.ExitUnknown
@@ -169,7 +169,7 @@ func (m *Machine) loseWaiter(cl *claim, cause schema.Cause) {
 	case isStep && cause == schema.CauseProcessGone: // after other causes, the client may ask again
 		m.excuse(w)
 	case !isStep && w.Request.Call.Stated() && !m.awaitsResult(w):
-		m.jobClerk().NoteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonCutOff)
+		m.jobTxn().NoteLost(new(w.Request.GiveUp(w.Ask, w.Waited(m.ago(0)))), w, cause, reasonCutOff)
 	}
 }
 
@@ -187,7 +187,7 @@ func (m *Machine) refuseWaiter(w *schema.Wait, cause schema.Cause, by string) {
 // noteRefused counts a refused call as lost. w is its waiter, or nil.
 func (m *Machine) noteRefused(c schema.GiveUp, w *schema.Wait, cause schema.Cause) {
 	if m.format >= schema.FormatDeaths && c.Call.Stated() {
-		m.jobClerk().NoteLost(&c, w, cause, reasonRefused)
+		m.jobTxn().NoteLost(&c, w, cause, reasonRefused)
 	}
 }
 
@@ -207,12 +207,12 @@ func (m *Machine) dismissJobs(c schema.Dismiss) schema.Result {
 		return refused("a selected job has proven its user, and you have only stated that name; prove your name: ask the node of your own host, or use a token, or a certificate from your site's CA")
 	}
 	d := &jobs.Dismissal{Dismiss: c}
-	refusal := m.jobClerk().ReplaceMutes(d)
+	refusal := m.jobTxn().ReplaceMutes(d)
 	if refusal != "" {
 		return refused(refusal)
 	}
-	m.runClerk().Excuse(d)
-	m.jobClerk().Dismiss(d)
+	m.runTxn().Excuse(d)
+	m.jobTxn().Dismiss(d)
 	slices.Sort(d.Changed)
 	d.Changed = slices.Compact(d.Changed)
 	if len(d.Changed) > 0 || c.For != 0 {
@@ -238,5 +238,5 @@ func (m *Machine) beginResults() {
 		run := schema.EarlierRun{Fence: r.Fence, Owner: r.Owner, Host: r.Host, By: r.By, Ended: r.At.Unix + r.Took, Took: r.Took, Cause: r.Cause, Exit: r.Exit}
 		last = append(last, schema.EarlierFailure{Lock: h.Lock, User: r.UserName(), Run: run})
 	}
-	m.jobClerk().Begin(last, m.fence != 0) // a new cluster has nothing to hand over
+	m.jobTxn().Begin(last, m.fence != 0) // a new cluster has nothing to hand over
 }

@@ -16,7 +16,7 @@ func (m *View) Orders() (open, closed []*schema.Order) {
 // Order returns an order, or nil if its id is unknown or forgotten.
 func (m *View) Order(id schema.OrderID) *schema.Order { return m.orders.Get(id) }
 
-func (m *Machine) orderClerk() *orders.Clerk { return m.orders.At(m.now, tableForOrders{m}) }
+func (m *Machine) orderTxn() *orders.Txn { return m.orders.At(m.now, tableForOrders{m}) }
 
 // tableForOrders connects the orders with the holds and the nodes.
 type tableForOrders struct{ *Machine }
@@ -32,7 +32,7 @@ func (m tableForOrders) EndHold(f schema.Fence, by string) {
 func (m tableForOrders) Emit(e schema.Event) { m.events = append(m.events, e) }
 
 func (m *Machine) reportOrder(c schema.OrderReport) schema.Result {
-	changed := m.orderClerk().Report(c)
+	changed := m.orderTxn().Report(c)
 	if changed {
 		m.grantWaiters()
 	}
@@ -40,11 +40,11 @@ func (m *Machine) reportOrder(c schema.OrderReport) schema.Result {
 }
 
 func (m *Machine) endOrder(c schema.OrderEnd) schema.Result {
-	result, wasOpen := m.orderClerk().End(c)
+	result, wasOpen := m.orderTxn().End(c)
 	if wasOpen {
 		m.grantWaiters()
 	}
 	return result
 }
 
-func (m checker) checkOrders() error { return m.orderClerk().Check(m.floor != 0) }
+func (m checker) checkOrders() error { return m.orderTxn().Check(m.floor != 0) }

@@ -164,7 +164,7 @@ func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) s
 	if m.format >= formatParts {
 		w.Returned = m.lastReturn(ask, returned || a.Block && a.Turn > 1)
 	}
-	m.respiteForfeit(w)
+	m.restartForfeitFailoverTimes(w)
 	blocked, place := make(map[partQueue]bool), 1
 	if all := m.parts[partQueue{parent: a.Parent()}]; all != nil {
 		place += all.ahead(w.Rank())
@@ -187,7 +187,7 @@ func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) s
 	if NeededLock(&a, func(name string) bool { return m.pausesPart(&a, name) }) != "" {
 		owner = schema.OwnerPaused
 	}
-	m.respiteUnwanted(w)
+	m.restartUnwantedFailoverTimes(w)
 	m.want(&a)
 	if !a.Block {
 		r := schema.Result{Code: schema.Busy, Owner: owner}

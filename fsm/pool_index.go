@@ -50,7 +50,7 @@ func (l *lock) countSlots(s *seat, n int) {
 		return
 	}
 	if l.pool == nil {
-		l.ownCrowd().pool = &pool{agreed: count}
+		l.ownExtra().pool = &pool{agreed: count}
 	}
 	p, h := l.pool, s.claim.hold
 	p.changed = true
@@ -160,7 +160,7 @@ func (s *slotSet) appendFree(dst []uint32, n int, avoided schema.SlotList) []uin
 
 // checkPool builds the lock's pool anew, and compares the two.
 func (l *lock) checkPool(format uint64) error {
-	fresh := lock{name: l.name, crowd: &crowd{own: true}}
+	fresh := lock{name: l.name, lockExtra: &lockExtra{own: true}}
 	for _, r := range l.rows() {
 		for s := r.head; s != nil; s = s.next {
 			fresh.countSlots(s, 1)

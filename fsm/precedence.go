@@ -103,13 +103,13 @@ func (m *Machine) demoteIn(l *lock) (moved []*claim) {
 	return moved
 }
 
-// recheckPrecedence makes advanceSequels examine locks whose holders or runs have changed.
+// recheckPrecedence makes advanceContinuations examine locks whose holders or runs have changed.
 func (m *Machine) recheckPrecedence(names ...string) {
 	if m.format < schema.FormatPrecedence {
 		return
 	}
 	for _, name := range names {
-		if l := m.locks.get(name); l != nil && l.hasSequels() {
+		if l := m.locks.get(name); l != nil && l.hasContinuations() {
 			m.contested = append(m.contested, l)
 		}
 	}
@@ -123,7 +123,7 @@ func (m *Machine) advanceSaved(h *schema.Hold, run *schema.Run) {
 		return
 	}
 	for _, name := range h.Locks {
-		if l := m.locks.get(name); l != nil && l.hasSequels() {
+		if l := m.locks.get(name); l != nil && l.hasContinuations() {
 			m.markMoved(m.advanceIn(l))
 		}
 	}

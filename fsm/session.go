@@ -141,7 +141,7 @@ func (m *Machine) nodeJoin(c schema.NodeJoin) schema.Result {
 	}
 	m.incarnation++
 	m.addSession(schema.Node{Incarnation: m.incarnation, Name: c.Name, Nonce: c.Nonce})
-	m.orderClerk().NameLost(c.Name, schema.OrderNodeGone) // an earlier node with this name has restarted, so end its orders
+	m.orderTxn().NameLost(c.Name, schema.OrderNodeGone) // an earlier node with this name has restarted, so end its orders
 	m.grantWaiters()
 	return schema.Result{Node: m.incarnation}
 }
@@ -156,7 +156,7 @@ func (m *Machine) nodeGone(c schema.NodeGone) schema.Result {
 		m.loseWaiter(cl, schema.CauseNodeGone)
 	}
 	m.sessions = slices.Delete(m.sessions, i, i+1)
-	m.orderClerk().NodeLost(s.node, schema.OrderNodeGone)
+	m.orderTxn().NodeLost(s.node, schema.OrderNodeGone)
 	m.grantWaiters()
 	return schema.Result{}
 }

@@ -27,7 +27,7 @@ const (
 	holdSize     = 700
 	waitSize     = 900
 	heldNameSize = 150
-	waitNameSize = 400 // a lock with a waiter has a crowd of its own
+	waitNameSize = 400 // a lock with a waiter has a lockExtra of its own
 	outerSize    = 100
 )
 
@@ -117,7 +117,7 @@ func (m *View) Fills(now schema.Millis) []share.Fill {
 		return nil
 	}
 	var schedules share.Counts
-	needed := m.runClerk().Needed(now)
+	needed := m.runTxn().Needed(now)
 	for _, h := range needed {
 		schedules.Add(h.User, h.Weight())
 	}

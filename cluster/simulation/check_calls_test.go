@@ -5,7 +5,7 @@ import (
 
 	"github.com/lockerd/lockerd/fsm"
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
@@ -74,8 +74,8 @@ func (j *fateJob) mayStayUnsaved() bool {
 func (f *fates) judgeCalls(j *fateJob, steady bool, limit func(time.Duration, bool, string)) {
 	h, now := j.hold(), time.Now()
 	isWatched := steady && j.host.node != nil && !j.host.hindered.affects(now, now) && f.processOf(h.Process).lives() && !j.wrapper.tiesStolen()
-	limit(settleTime, isWatched && j.sight() == noSight && h.Unsure() == "", "WRONG NEWS: the node of %s does not tell of its doubt")
-	limit(settleTime, isWatched && j.sight() == clearSight && h.Unsure() != "", "WRONG NEWS: the hold of %s stays unsure")
+	limit(settleTime, isWatched && j.observation() == notSeen && h.Unsure() == "", "WRONG NEWS: the node of %s does not tell of its doubt")
+	limit(settleTime, isWatched && j.observation() == seenClearly && h.Unsure() != "", "WRONG NEWS: the hold of %s stays unsure")
 
 	hasOnlyChild := j.beside && j.wrapper.child != nil
 	isNoted := h.Facts().Kept == fact.KeptCutShort
@@ -87,6 +87,6 @@ func (f *fates) judgeCalls(j *fateJob, steady bool, limit func(time.Duration, bo
 	isOverdue := j.hasMissedSaveTime() && commandLives(j) && !j.hinderedSince(now)
 	limit(f.notice()+settleTime, isOverdue, "STUCK: %s is not saved in time, and does not give way")
 
-	runs := j.work.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred })
+	runs := j.work.hasProcess(func(p *jobtreetest.Process, _ *habit) bool { return p.Runs() && !p.Barred })
 	limit(tick, j.work.outerPause && j.reaper().runs() && runs, "UNPROTECTED: %s works during the pause of its outer job")
 }

@@ -169,7 +169,7 @@ func (f *fates) noteContact() {
 		heard := vouches
 		for _, j := range f.jobs {
 			if j.host == h {
-				j.task.doubted.add(j.sight() != clearSight)
+				j.task.doubted.add(j.observation() != seenClearly)
 				j.noteContact(outage, vouches && !j.task.doubted.isSo)
 				heard = heard || j.isHeard()
 			}

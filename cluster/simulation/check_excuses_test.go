@@ -11,8 +11,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -72,7 +72,7 @@ var overlapExcuses = []excuse{
 		return h.endedBy(schema.CauseLease) || hasExpired || isGivenUp || isOverrun
 	}},
 	{guarantees, "The job calls sudo after it has lost contact, or up to 3 s before", func(j *fateJob, h *holdFate) bool {
-		untold := j.work.hasProcess(func(p *herdtest.Process, habit *habit) bool { return p.Barred && j.couldNotPin(habit.born, h) })
+		untold := j.work.hasProcess(func(p *jobtreetest.Process, habit *habit) bool { return p.Barred && j.couldNotPin(habit.born, h) })
 		lingered := h.endedBy(schema.CauseFailover) && !h.Pin.Pinned // it stays for its guests, and may be released meanwhile
 		hasFailedOver := h.hasFailedOver() || lingered
 		return hasFailedOver && untold && j.onlySurvivorsRun()
@@ -124,7 +124,7 @@ var (
 		if j.library || !h.hasFailedOver() && !byLease {
 			return false
 		}
-		commandRuns := w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred && !p.Relays })
+		commandRuns := w.hasProcess(func(p *jobtreetest.Process, _ *habit) bool { return p.Runs() && !p.Barred && !p.Relays })
 		containerRuns := w.container.exists() && !w.container.paused
 		relayStands := w.container.isSilent() && (byLease || j.couldNotPin(w.troubled.began(), h))
 		reaperStands := j.reaper().stands()
@@ -251,14 +251,14 @@ var endingExcuses = []excuse{
 		return j.cutShort && j.charge.target == commandOrProgram
 	}},
 	{lockershPage, "end its other processes instead of waiting for them", func(j *fateJob, _ *holdFate) bool {
-		command := j.work.habits[herdtest.Command]
+		command := j.work.habits[jobtreetest.Command]
 		reportsSignal := command != nil && command.exited && command.status > 128
 		hasLostRunner := j.saves && !commandLives(j)
 		isCutShort := j.cutShort || reportsSignal || hasLostRunner
-		return isCutShort && j.herdTerms().Rest != herd.AwaitRest
+		return isCutShort && j.jobTreeTerms().Rest != jobtree.AwaitRest
 	}},
 	{lockershPage, "You can cancel a paused job", func(j *fateJob, _ *holdFate) bool {
-		isBeingKilled := j.cutShortInPause && j.work.tree.Herd.Aborted // the grace of sudo can outlast the pause
+		isBeingKilled := j.cutShortInPause && j.work.tree.Rules.Aborted // the grace of sudo can outlast the pause
 		isPaused := j.failover && j.late() || j.work.outerPause
 		return j.cutShort && (isPaused || isBeingKilled)
 	}},
@@ -272,10 +272,10 @@ var daemonExcuses = []excuse{
 		return j.work.endedByItself && !j.terms.WaitAll && j.work.done()
 	}},
 	{guarantees, "A daemon, such as ssh-agent, does not keep the lock", func(j *fateJob, _ *holdFate) bool {
-		return !j.terms.WaitAll && j.work.commandEnded.Sub(j.began) >= herd.DaemonAge && !j.work.tree.Herd.Lost
+		return !j.terms.WaitAll && j.work.commandEnded.Sub(j.began) >= jobtree.DaemonAge && !j.work.tree.Rules.Lost
 	}},
 	{guarantees, "The job has started a daemon that lockersh may not signal", func(j *fateJob, _ *holdFate) bool {
-		h := &j.work.tree.Herd
+		h := &j.work.tree.Rules
 		mustEnd := h.Lost || h.Aborted || h.Expired
 		return j.work.shape == rootDaemonShape && !j.terms.WaitAll && mustEnd
 	}},
@@ -340,7 +340,7 @@ func (f *fates) demandExcuse(list []excuse, j *fateJob, h *holdFate, format stri
 // onlySurvivorsRun reports whether no signal of lockersh can stop the work that still runs. sudo itself does no work.
 func (j *fateJob) onlySurvivorsRun() bool {
 	c := j.work.container
-	stoppable := j.work.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() && !p.Barred && !p.Relays })
+	stoppable := j.work.hasProcess(func(p *jobtreetest.Process, _ *habit) bool { return p.Runs() && !p.Barred && !p.Relays })
 	containerIsStoppable := c.exists() && !c.paused && !j.engineWasAway()
 	return !j.library && !stoppable && !containerIsStoppable
 }
@@ -356,10 +356,10 @@ func (j *fateJob) hasAwaitedSurvivors(h *holdFate) bool {
 	w := &j.work
 	if w.container.exists() {
 		told := earlier(cmp.Or(w.container.told, h.ended), h.toldToEnd()) // a silent relay has taken no order
-		return h.ended.Sub(told) >= herd.KillPatience
+		return h.ended.Sub(told) >= jobtree.KillPatience
 	}
 	hadGrace := w.sudoTold.IsZero() || h.ended.Sub(w.sudoTold) >= j.terms.Grace
-	return hadGrace && !w.killed.IsZero() && h.ended.Sub(w.killed) >= herd.KillPatience
+	return hadGrace && !w.killed.IsZero() && h.ended.Sub(w.killed) >= jobtree.KillPatience
 }
 
 // couldNotPin reports whether the job has never had the time to report a cause that has come up at some moment.

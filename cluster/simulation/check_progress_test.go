@@ -65,7 +65,7 @@ func (f *fates) judgeProgress(j *fateJob) {
 	standsIn := w.stopStandIn != nil && !j.isMute() && j.stops == 0
 	limit(settleTime, keeps && hostInContact && standsIn && couldResume, "STUCK: %s is paused, although its shepherd reaches the cluster")
 	spared := w.isSpared() && j.reaper().runs()
-	limit(settleTime, keeps && spared && w.tree.Herd.Paused && !w.pausedUnpinned, "KILLED: %s is paused in spite of a confirmed pin")
+	limit(settleTime, keeps && spared && w.tree.Rules.Paused && !w.pausedUnpinned, "KILLED: %s is paused in spite of a confirmed pin")
 
 	isBeingSaved := j.saves && h.cause.GivesWay()
 	mustEnd := !h.lost.IsZero() && !isBeingSaved

@@ -219,7 +219,7 @@ func (j *fateJob) provesEnoughFor(failed *fateJob) bool {
 		mayClose := j.hold().succeeded || j.firstAttempt() == failed.firstAttempt()
 		return mayClose && !failed.lastHold().hasEndedBadly()
 	}
-	mayBeOtherProcess := j.wrapper.sight == noSight
+	mayBeOtherProcess := j.wrapper.observation == notSeen
 	return j.releases || !mayBeOtherProcess
 }
 

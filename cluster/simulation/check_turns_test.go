@@ -99,8 +99,8 @@ func (h *holdFate) hasHadWork() bool {
 	return h.job != nil && h == h.job.lastHold() && !h.job.began.IsZero() && !h.job.noRun
 }
 
-// judgeSequel wants no other work between a job that continues and the hold that has saved it. It needs f.mu.
-func (f *fates) judgeSequel(j *fateJob, saved *holdFate) {
+// judgeContinuation wants no other work between a job that continues and the hold that has saved it. It needs f.mu.
+func (f *fates) judgeContinuation(j *fateJob, saved *holdFate) {
 	for _, fence := range slices.Sorted(maps.Keys(f.holds)) {
 		other := f.holds[fence]
 		isBetween := fence > saved.Fence && fence < j.fence() && slices.Contains(other.Locks, j.lock)

@@ -3,7 +3,7 @@
 // Its names may change with each release.
 //
 // Real servers, agents and clients run in virtual time, and so do the rules and the driver of lockersh: packages
-// holder, herd and keep. The kernels, the network, the container engines, the relay, the runner, package job and
+// holder, jobtree and keep. The kernels, the network, the container engines, the relay, the runner, package job and
 // the authentication of clients are models.
 //
 // The judge is the checker of a run. A story is a reproducer, which the search has shrunk to a few jobs and faults.

@@ -18,7 +18,7 @@ import (
 func (j *fateJob) runLockersh() error {
 	f, p := j.host.fates, j.wrapper
 	o := j.askOptions(p)
-	call := keep.Call{
+	call := keep.CommandCall{
 		Terms: j.terms, Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt, Leave: p.leave,
 		Announce: func(v holder.Verdict) { p.do(func() { f.note(j.lock, "%s asks again after %v", p.job, v.Pause) }) },
 		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(j.task.waiting, d)) },
@@ -109,7 +109,7 @@ type fateAttempt struct {
 	otherRun uint64 // see keep.LastOtherRun
 }
 
-// prepareAttempt implements keep.Call.Prepare for a lockersh.
+// prepareAttempt implements keep.CommandCall.Prepare for a lockersh.
 func (p *fateProcess) prepareAttempt(o *locker.Options) (_ keep.Attempt, failure *keep.Failure) {
 	a := &fateAttempt{giveWay: make(chan locker.Loss, 1)}
 	p.do(func() {
@@ -207,13 +207,13 @@ func (a *fateAttempt) Wake() (failure *keep.Failure) {
 	return failure
 }
 
-func (a *fateAttempt) Bequeath(terms holder.Terms) {
+func (a *fateAttempt) PrepareTakeover(terms holder.Terms) {
 	j, grant := a.job, a.lock.Grant()
 	a.process.do(func() {
 		if j.began.IsZero() { // later, the relay and inner calls read it without f.mu
 			j.grant = grant
 		}
-		j.bequeath(terms)
+		j.prepareTakeover(terms)
 	})
 }
 

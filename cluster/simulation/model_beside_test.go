@@ -41,7 +41,7 @@ func (j *fateJob) runBeside() error {
 	grant, ticket := l.Grant(), l.Ticket()
 	p.do(func() {
 		j.grant, j.ticket, j.work.handle = grant, ticket, c.fateHandle
-		j.bequeath(j.terms)
+		j.prepareTakeover(j.terms)
 		j.begin()
 		j.runIn(j.wrapper, func() error { c.work(); return nil })
 	})

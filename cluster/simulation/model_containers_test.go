@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -102,7 +102,7 @@ func (j *fateJob) settleContainer() {
 	}
 	if inControl && c.started && !c.running && !c.seenEnded {
 		c.discard()
-		docker := j.work.habits[herdtest.Command]
+		docker := j.work.habits[jobtreetest.Command]
 		docker.endAt = now
 		if !c.finished {
 			docker.status = 137
@@ -128,7 +128,7 @@ func (j *fateJob) endContainer(final bool) {
 }
 
 // answerOrder is the work of a relay that runs.
-func (j *fateJob) answerOrder(o keep.Order) (report holder.RelayReport) {
+func (j *fateJob) answerOrder(o keep.RelayOrder) (report holder.RelayReport) {
 	c := j.work.container
 	if c == nil {
 		return report
@@ -148,5 +148,5 @@ func (j *fateJob) answerOrder(o keep.Order) (report holder.RelayReport) {
 // hasLeftContainer reports whether the command has ended before its container, which then counts as work left behind.
 func (j *fateJob) hasLeftContainer() bool {
 	c := j.work.container
-	return c.exists() && j.terms.WaitSession && !commandLives(j) && j.work.habits[herdtest.Command].endAt.Before(c.endAt)
+	return c.exists() && j.terms.WaitSession && !commandLives(j) && j.work.habits[jobtreetest.Command].endAt.Before(c.endAt)
 }

@@ -7,8 +7,8 @@ import (
 	"reflect"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/fact"
@@ -126,7 +126,7 @@ func (h *fateHandle) Running() (names []string) {
 		if tree == nil {
 			return
 		}
-		for _, p := range tree.Herd.Workers(tree.Tree()) {
+		for _, p := range tree.Rules.Workers(tree.Tree()) {
 			names = append(names, fmt.Sprint("process ", p.PID))
 		}
 	})
@@ -136,17 +136,17 @@ func (h *fateHandle) Running() (names []string) {
 func (h *fateHandle) CommandEnd() (status int, ended, cutShort bool) {
 	h.process.do(func() {
 		if tree := h.job.work.tree; tree != nil {
-			status, ended, cutShort = tree.Herd.Status.ExitStatus(), tree.Herd.Ended, tree.Herd.Forced
+			status, ended, cutShort = tree.Rules.Status.ExitStatus(), tree.Rules.Ended, tree.Rules.Forced
 		}
 	})
 	return status, ended, cutShort
 }
 
-func (h *fateHandle) Lost() { h.process.do(func() { h.job.order(herd.Order{Lose: true}) }) }
+func (h *fateHandle) Lost() { h.process.do(func() { h.job.order(jobtree.Order{Lose: true}) }) }
 
 func (h *fateHandle) Losing() (losing bool) {
 	h.process.do(func() {
-		state := &h.job.work.tree.Herd
+		state := &h.job.work.tree.Rules
 		losing = state.Lost && !state.Expired
 	})
 	return losing
@@ -229,7 +229,7 @@ type fateRelay struct {
 // orderTime is how long an order waits for a silent relay.
 const orderTime = 2 * time.Second
 
-func (r fateRelay) Order(o keep.Order) (report holder.RelayReport, err error) {
+func (r fateRelay) Order(o keep.RelayOrder) (report holder.RelayReport, err error) {
 	w := &r.job.work
 	r.process.do(func() {
 		if w.container.isSilent() {

@@ -3,7 +3,7 @@ package simulation
 import (
 	"strings"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 )
 
 // An innerCall is a lockersh below the command of another job. One process of the outer job stands for all of it.
@@ -21,7 +21,7 @@ func (j *fateJob) settleInnerCalls() {
 		switch p := j.work.tree.Find(c.pid); {
 		case c.job.gone:
 		case p == nil && c.pausedBy != nil && c.pausedBy.dead:
-			c.loseOuterHerd()
+			c.loseOuterJobTree()
 		case p == nil || j.work.habits[c.pid].excused:
 			c.job.kill()
 		case p.Seized && c.resume == nil && c.job.shepherd.runs() && commandLives(c.job):
@@ -46,18 +46,18 @@ func (c *innerCall) delegatePause(by *fateProcess) {
 		c.pausedBy, j.work.outerPause = nil, false
 		resumeWrapper()
 		if j.shepherd.lives() {
-			j.work.events = append(j.work.events, herd.OuterPause{})
+			j.work.events = append(j.work.events, jobtree.OuterPause{})
 		}
 		j.update()
 	}
-	j.order(herd.OuterPause{Begins: true})
+	j.order(jobtree.OuterPause{Begins: true})
 }
 
-// loseOuterHerd kills the inner lockersh with its tracer. The inner shepherd sees its connection close.
-func (c *innerCall) loseOuterHerd() {
+// loseOuterJobTree kills the inner lockersh with its tracer. The inner shepherd sees its connection close.
+func (c *innerCall) loseOuterJobTree() {
 	j := c.job
 	c.pausedBy, j.cutShort, j.signalled = nil, true, true
-	j.order(herd.OuterPause{Killed: true})
+	j.order(jobtree.OuterPause{Killed: true})
 	j.killProcess(j.wrapper)
 }
 

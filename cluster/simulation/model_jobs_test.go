@@ -13,8 +13,8 @@ import (
 
 	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 )
 
@@ -233,7 +233,7 @@ func (f *fates) newJob(kind *holderKind, plan plannedJob, h *fateHost, parent *f
 		if !kind.terms.Guest {
 			j.lock += "-inner"
 		}
-		parent.work.fork(herdtest.Process{Stubborn: true}, habit{endAt: time.Now().Add(plan.length + f.term)})
+		parent.work.fork(jobtreetest.Process{Stubborn: true}, habit{endAt: time.Now().Add(plan.length + f.term)})
 		parent.inner = append(parent.inner, &innerCall{job: j, pid: parent.work.tree.LastPID})
 		parent.setTimer()
 	}
@@ -374,11 +374,11 @@ func (j *fateJob) killProcess(p *fateProcess) {
 	if !p.lives() {
 		return
 	}
-	hasHeir := j.wrapper.lives() && j.shepherd.lives() && (p == j.shepherd || j.work.will != nil)
-	j.cutShort, j.reaperKilled = true, p != j.decoy && !hasHeir
+	shepherdTakesOver := j.wrapper.lives() && j.shepherd.lives() && (p == j.shepherd || j.work.takeoverState != nil)
+	j.cutShort, j.reaperKilled = true, p != j.decoy && !shepherdTakesOver
 	j.signalled = j.signalled || p == j.decoy
 	j.shepherdKilled = j.shepherdKilled || p == j.shepherd
-	keepsPause := p == j.shepherd && p.stands() && j.work.tree != nil && j.work.tree.Herd.Held // in spite of a new deadline
+	keepsPause := p == j.shepherd && p.stands() && j.work.tree != nil && j.work.tree.Rules.Held // in spite of a new deadline
 	j.cutShortInPause = j.cutShortInPause || keepsPause
 	j.exit(p)
 }
@@ -393,7 +393,7 @@ func (j *fateJob) terminate() {
 		if j.isSavedAtTerm() {
 			return
 		}
-		j.order(herd.Order{Cancel: syscall.SIGTERM, Signal: syscall.SIGTERM})
+		j.order(jobtree.Order{Cancel: syscall.SIGTERM, Signal: syscall.SIGTERM})
 	}
 }
 
@@ -401,7 +401,7 @@ func (j *fateJob) terminate() {
 func (j *fateJob) endWith(status int) {
 	j.finishes.set()
 	for pid, h := range j.work.habits {
-		if !j.work.commandOnlyWaits() || pid != herdtest.Command {
+		if !j.work.commandOnlyWaits() || pid != jobtreetest.Command {
 			h.endAt = time.Now()
 		}
 		if !h.told && h.status == 0 {

@@ -159,12 +159,12 @@ type fateProcess struct {
 	job    *fateJob
 	login  string
 
-	namespace string // see origin
-	isFirst   bool   // of its namespace
-	sight     sight
-	doubted   timeline // that sight was not clear
-	searches  int      // calls of Locate
-	unfound   bool     // the node's latest search for the living process has failed
+	namespace   string // see origin
+	isFirst     bool   // of its namespace
+	observation observation
+	doubted     timeline // that observation was not clear
+	searches    int      // calls of Locate
+	unfound     bool     // the node's latest search for the living process has failed
 
 	stopped   chan struct{} // nil while it runs; closed when it continues
 	dead      bool
@@ -176,10 +176,10 @@ type fateProcess struct {
 	stops     int // how many faults have stopped it
 	noSockets int // how many faults keep it from opening a connection
 
-	ties          []*fateTie
-	hasHungUp     bool            // it has closed its other connections too
-	stolenAt      time.Time       // when the program has first closed its ties
-	estate, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
+	ties               []*fateTie
+	hasHungUp          bool            // it has closed its other connections too
+	stolenAt           time.Time       // when the program has first closed its ties
+	inheritance, child *fateGeneration // what a new child would inherit, and what its living child has; either may be nil
 }
 
 // spawn needs f.mu. Its pids are above those of real processes, which a node would find in /proc.
@@ -273,7 +273,7 @@ func (p *fateProcess) client(holder *fateProcess) *clienthost.Process {
 	return &clienthost.Process{
 		Host: k.host.name, Boot: p.origin().String(), PID: int(holder.pid), Start: 1, Login: p.login, Dial: p.dial,
 		Clock:   func() time.Duration { p.awaitTurn(); return k.uptime() },
-		DialTie: p.dialTie, NewEstate: func() tie.Estate { return fateEstate{p} }, Ended: p.wouldReport,
+		DialTie: p.dialTie, NewInheritance: func() tie.Inheritance { return fateInheritance{p} }, Ended: p.wouldReport,
 		Sole: p.soleTies(),
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
-	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -94,15 +94,15 @@ func (j *fateJob) exit(p *fateProcess) {
 		w.loseReaper()
 	case p == j.decoy:
 		w.handle.decoyKilled.set()
-		w.events = append(w.events, herd.Order{Signal: syscall.SIGKILL})
+		w.events = append(w.events, jobtree.Order{Signal: syscall.SIGKILL})
 	case p == j.shepherd && w.tree != nil && !w.done():
 		w.tree.Advance(j.treeClock(time.Now()))
 		w.tree.KillShepherd()
 	case p == j.shepherd && j.task.endWait != nil:
 		j.task.endWait(errNoShepherd)
-	case p == j.wrapper && w.will != nil:
+	case p == j.wrapper && w.takeoverState != nil:
 		if !w.left {
-			w.events = append(w.events, herd.Survived{})
+			w.events = append(w.events, jobtree.Survived{})
 		}
 		j.runIn(j.shepherd, j.runShepherd)
 	case p == j.wrapper:
@@ -114,7 +114,7 @@ func (j *fateJob) exit(p *fateProcess) {
 // loseReaper is the kernel's work when the last of lockersh and the shepherd has ended.
 func (w *fateWork) loseReaper() {
 	for _, p := range w.processes() {
-		if p.PID == herdtest.Command || p.Seized {
+		if p.PID == jobtreetest.Command || p.Seized {
 			w.tree.Signal(p, syscall.SIGKILL)
 		}
 	}
@@ -123,16 +123,16 @@ func (w *fateWork) loseReaper() {
 // adoption describes the hold to a process that takes it over. It needs f.mu.
 func (j *fateJob) adoption(p *fateProcess) keep.Adoption {
 	a := keep.Adoption{Options: j.holdOptions(p)}
-	nodetest.Must(j.host.t, json.Unmarshal(j.work.will, &a.Terms))
-	g := &j.grant // work.Will has only these fields of it
+	nodetest.Must(j.host.t, json.Unmarshal(j.work.takeoverState, &a.Terms))
+	g := &j.grant // work.TakeoverState has only these fields of it
 	a.Grant = locker.Grant{Locks: a.Options.Locks, Fence: g.Fence, ID: g.ID, Since: g.Since, Slots: g.Slots, Takes: g.Takes}
 	return a
 }
 
-// bequeath encodes the terms as lockersh does, so the shepherd lacks all that JSON leaves out. It needs f.mu.
-func (j *fateJob) bequeath(terms holder.Terms) {
+// prepareTakeover encodes the terms as lockersh does, so the shepherd lacks all that JSON leaves out. It needs f.mu.
+func (j *fateJob) prepareTakeover(terms holder.Terms) {
 	var err error
-	j.work.will, err = json.Marshal(terms)
+	j.work.takeoverState, err = json.Marshal(terms)
 	nodetest.Must(j.host.t, err)
 }
 
@@ -180,7 +180,7 @@ func (h *fateHandle) startCourier(r holder.Release) {
 // settleStandIn lets the shepherd stand in while lockersh alone is stopped. It needs f.mu.
 func (j *fateJob) settleStandIn() {
 	w, f := &j.work, j.host.fates
-	needed := j.failover && j.wrapper.stands() && w.tree != nil && w.will != nil
+	needed := j.failover && j.wrapper.stands() && w.tree != nil && w.takeoverState != nil
 	if !needed && w.stopStandIn != nil {
 		w.stopStandIn()
 		w.stopStandIn = nil

@@ -11,13 +11,13 @@ import (
 
 // This file has a node's looks at /proc, which can leave it in doubt about a process.
 
-// A sight is the result of a node's latest look at a process.
-type sight int
+// An observation is the result of a node's latest look at a process.
+type observation int
 
 const (
-	clearSight  sight = iota
-	hiddenSight       // as with hidepid; the node still trusts the pid of a process that has only just asked
-	noSight
+	seenClearly observation = iota
+	seenHidden              // as with hidepid; the node still trusts the pid of a process that has only just asked
+	notSeen
 )
 
 // origin is the boot as the process names it. A pod has a pid namespace of its own. It keeps the host's numbers here.
@@ -49,7 +49,7 @@ func (k *fateKernel) Locate(p pidprobe.Process, _ string) (_ pidprobe.Process, e
 		switch {
 		case k.host.procFails > 0, k.host.procHides > 0, isBusy:
 			k.host.reached["call locate-fails"] = true
-			k.noteSight(p, noSight)
+			k.noteObservation(p, notSeen)
 			err = pidprobe.ErrUnsure
 		case k.hasEnded(p.PID):
 			err = pidprobe.ErrDead
@@ -64,34 +64,34 @@ func (k *fateKernel) Locate(p pidprobe.Process, _ string) (_ pidprobe.Process, e
 // Doubt is pidprobe.Watcher.Doubt. The kernel reports the end of such a process all the same.
 func (k *fateKernel) Doubt(p pidprobe.Process) (err error) {
 	k.host.locked(func() {
-		result := clearSight
+		result := seenClearly
 		switch {
 		case k.host.procFails > 0:
 			k.host.reached["call watch-doubts"] = true
-			result, err = noSight, pidprobe.ErrUnsure
+			result, err = notSeen, pidprobe.ErrUnsure
 		case k.host.procHides > 0:
-			result, err = hiddenSight, errors.Join(pidprobe.ErrUnsure, fs.ErrPermission)
+			result, err = seenHidden, errors.Join(pidprobe.ErrUnsure, fs.ErrPermission)
 		}
-		k.noteSight(p, result)
+		k.noteObservation(p, result)
 	})
 	return err
 }
 
 // The functions below need f.mu.
 
-func (k *fateKernel) noteSight(of pidprobe.Process, s sight) {
+func (k *fateKernel) noteObservation(of pidprobe.Process, s observation) {
 	p := k.processes[of.PID]
-	if p.sight != s {
-		k.host.note(p.job.lock, "the node of %s sees its process clearly: %v", p.job, s == clearSight)
+	if p.observation != s {
+		k.host.note(p.job.lock, "the node of %s sees its process clearly: %v", p.job, s == seenClearly)
 	}
-	p.sight = s
-	p.doubted.add(s != clearSight)
+	p.observation = s
+	p.doubted.add(s != seenClearly)
 }
 
-// sight is that of the process which the job's hold names.
-func (j *fateJob) sight() sight {
+// observation is that of the process which the job's hold names.
+func (j *fateJob) observation() observation {
 	if p := j.host.processOf(j.hold().Process); p != nil {
-		return p.sight
+		return p.observation
 	}
-	return clearSight
+	return seenClearly
 }

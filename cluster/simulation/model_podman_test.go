@@ -4,13 +4,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 )
 
 // This file has the processes of "podman run". The command is the client, which only waits. Everything here needs f.mu.
 
 const (
-	conmonPID = herdtest.Command + 1 + iota
+	conmonPID = jobtreetest.Command + 1 + iota
 	containerPID
 	networkPID // the helper of a rootless container
 )
@@ -21,10 +21,10 @@ func (j *fateJob) startPodman(end time.Time, cleanup time.Duration) {
 	if j.plan.dice%3 == 0 {
 		cleanup = 0
 	}
-	w.tree.Fork(herdtest.Reaper, herdtest.Process{Stubborn: true, Conmon: true, Attached: true, Stoppable: true, Removes: j.plan.dice%4 > 0}, true)
-	w.tree.Fork(conmonPID, herdtest.Process{Stubborn: true}, true)
-	w.tree.Fork(herdtest.Reaper, herdtest.Process{Idle: true}, false)
-	w.habits[herdtest.Command].endAt = never
+	w.tree.Fork(jobtreetest.Reaper, jobtreetest.Process{Stubborn: true, Conmon: true, Attached: true, Stoppable: true, Removes: j.plan.dice%4 > 0}, true)
+	w.tree.Fork(conmonPID, jobtreetest.Process{Stubborn: true}, true)
+	w.tree.Fork(jobtreetest.Reaper, jobtreetest.Process{Idle: true}, false)
+	w.habits[jobtreetest.Command].endAt = never
 	w.habits[conmonPID] = &habit{born: now, endAt: never, excused: true}
 	w.habits[containerPID] = &habit{born: now, endAt: end, cleanup: cleanup}
 	w.habits[networkPID] = &habit{born: now, endAt: never, excused: true}
@@ -44,11 +44,11 @@ func (w *fateWork) followContainer() {
 	if w.shape != podmanShape || w.tree.Find(containerPID) != nil {
 		return
 	}
-	for _, pid := range []int{herdtest.Command, conmonPID, networkPID} {
+	for _, pid := range []int{jobtreetest.Command, conmonPID, networkPID} {
 		h := w.habits[pid]
 		h.endAt = earlier(h.endAt, time.Now().Add(100*time.Millisecond))
 	}
-	client, container := w.habits[herdtest.Command], w.habits[containerPID]
+	client, container := w.habits[jobtreetest.Command], w.habits[containerPID]
 	client.status, client.told = container.status, container.told
 	if !container.exited {
 		client.status = 128 + int(syscall.SIGKILL)

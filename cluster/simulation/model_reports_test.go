@@ -40,7 +40,7 @@ func (a *fateAttempt) reportCheckpoints() {
 	last := j.savedHold()
 	continues := last != nil && (j.has("preemptible") || uint64(last.Fence) >= a.otherRun)
 	if continues {
-		f.judgeSequel(j, last)
+		f.judgeContinuation(j, last)
 	}
 	f.tasks.Go(func() {
 		var saved time.Time

@@ -154,19 +154,19 @@ type fateGeneration struct {
 	ties    []net.Conn
 }
 
-// fateEstate is the tie.Estate of a process.
-type fateEstate struct{ *fateProcess }
+// fateInheritance is the tie.Inheritance of a process.
+type fateInheritance struct{ *fateProcess }
 
-func (e fateEstate) Offer(ties []net.Conn) (tie.Generation, error) {
+func (e fateInheritance) Offer(ties []net.Conn) (tie.Generation, error) {
 	g := &fateGeneration{e.fateProcess, ties}
-	e.kernel.host.locked(func() { e.estate = g })
+	e.kernel.host.locked(func() { e.inheritance = g })
 	return g, nil
 }
 
-func (e fateEstate) Withdraw() { e.kernel.host.locked(func() { e.estate = nil }) }
+func (e fateInheritance) Withdraw() { e.kernel.host.locked(func() { e.inheritance = nil }) }
 
 func (g *fateGeneration) Lives() (lives bool) {
-	g.process.kernel.host.locked(func() { lives = g.process.estate == g || g.process.child == g })
+	g.process.kernel.host.locked(func() { lives = g.process.inheritance == g || g.process.child == g })
 	return lives
 }
 
@@ -175,7 +175,7 @@ func (g *fateGeneration) Close() {}
 // The functions below need f.mu.
 
 func (p *fateProcess) startChild() (end func()) {
-	p.child = cmp.Or(p.child, p.estate)
+	p.child = cmp.Or(p.child, p.inheritance)
 	return func() {
 		p.child = nil
 		p.closeTies()

@@ -7,12 +7,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 )
 
-// This file is the model of package job. It gives the events of a process tree to the real herd, and the herd's
+// This file is the model of package job. It gives the events of a process tree to the real job tree, and the job tree's
 // progress to the holder. Everything here needs f.mu.
 
 // A shape says which processes a command has.
@@ -35,9 +35,9 @@ var fateShapes = []string{singleShape, makeShape, trapShape, daemonShape, sudoSh
 // fateWork is the command of a lockersh, with all that it starts.
 type fateWork struct {
 	shape      string
-	tree       *herdtest.Host // nil before the start
-	habits     map[int]*habit // by pid
-	container  *fateContainer // nil without a relay
+	tree       *jobtreetest.Host // nil before the start
+	habits     map[int]*habit    // by pid
+	container  *fateContainer    // nil without a relay
 	deadline   holder.Extension
 	relayUntil time.Duration // the deadline of the container
 	toldPin    string        // the cause of a pin, as the user has last heard it
@@ -47,7 +47,7 @@ type fateWork struct {
 	commandEnded   time.Time
 	allEnded       time.Time
 	besideEnded    time.Time // when the process of --exec or --stdio has ended its work
-	killed         time.Time // when the herd has sent its first SIGKILL to a process that it cannot reach
+	killed         time.Time // when the job tree has sent its first SIGKILL to a process that it cannot reach
 	endedByItself  bool      // the command has
 	obeyed         bool      // the command has exited with 0 after SIGTERM
 	outerPause     bool      // an outer job relies on a pause
@@ -57,15 +57,15 @@ type fateWork struct {
 	sudoHasSignal, sudoHasRelayed bool      // see relaySignal
 	sudoHasAlarm                  bool
 
-	events    []herd.Event // for a reaper that is stopped
+	events    []jobtree.Event // for a reaper that is stopped
 	timer     *time.Timer
 	lingersAt time.Time // when the holder hears that the job lingers; zero before the command is cut short
 	workAt    time.Time // likewise, for the work that a command leaves at an ordinary end
 
-	handle      *fateHandle // of the process that gets the news of the job
-	will        []byte      // nil until the shepherd knows the hold
-	left        bool        // lockersh has left the job to the shepherd
-	stopStandIn func()      // nil unless the shepherd stands in
+	handle        *fateHandle // of the process that gets the news of the job
+	takeoverState []byte      // nil until the shepherd knows the hold
+	left          bool        // lockersh has left the job to the shepherd
+	stopStandIn   func()      // nil unless the shepherd stands in
 }
 
 // habit is what a process does by itself.
@@ -78,20 +78,20 @@ type habit struct {
 	exited  bool          // at endAt
 	stopped bool          // by the user
 	daemon  bool          // it has left its parent and its session
-	counted bool          // the herd has found that out
+	counted bool          // the job tree has found that out
 
 	excused bool // the manual says that it may outlast the lock
 }
 
-// herdTerms are those that lockersh chooses by default.
-func (j *fateJob) herdTerms() herd.Terms {
-	t := herd.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: herd.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll}
+// jobTreeTerms are those that lockersh chooses by default.
+func (j *fateJob) jobTreeTerms() jobtree.Terms {
+	t := jobtree.Terms{LostSignal: syscall.SIGTERM, Grace: j.terms.Grace, Rest: jobtree.AwaitRest, Pause: j.failover, WaitAll: j.terms.WaitAll}
 	t.WaitSession = j.terms.WaitSession || j.saves // the real runner waits for the work in the same way
 	switch {
 	case j.saves, j.lease && !j.has("kill-rest"):
-		t.Rest = herd.KillRest
+		t.Rest = jobtree.KillRest
 	case j.has("kill-rest"):
-		t.Rest = herd.EndRest
+		t.Rest = jobtree.EndRest
 	}
 	return t
 }
@@ -121,25 +121,25 @@ func (j *fateJob) startCommand() {
 		j.task.stoodAside = true
 		j.noRun, command.endAt, command.status = true, now, notHereStatus
 	}
-	w.habits = map[int]*habit{herdtest.Command: command}
+	w.habits = map[int]*habit{jobtreetest.Command: command}
 	isSudo := w.shape == sudoShape
 	catches := w.shape == trapShape || w.commandOnlyWaits()
-	w.tree = herdtest.New(j.herdTerms(), herdtest.Process{Stubborn: catches, Untraceable: isSudo, Process: herd.Process{Relays: isSudo}}, j.noteAction)
+	w.tree = jobtreetest.New(j.jobTreeTerms(), jobtreetest.Process{Stubborn: catches, Untraceable: isSudo, Process: jobtree.Process{Relays: isSudo}}, j.noteAction)
 	switch w.shape {
 	case makeShape:
-		w.fork(herdtest.Process{Stubborn: true}, habit{endAt: end, cleanup: cleanup})
+		w.fork(jobtreetest.Process{Stubborn: true}, habit{endAt: end, cleanup: cleanup})
 	case trapShape:
 		command.cleanup = cleanup / 2
-		w.fork(herdtest.Process{Stubborn: true}, habit{endAt: end})
+		w.fork(jobtreetest.Process{Stubborn: true}, habit{endAt: end})
 	case daemonShape, rootDaemonShape:
-		w.tree.Fork(herdtest.Reaper, herdtest.Process{Stubborn: true, Process: herd.Process{Barred: w.shape == rootDaemonShape}}, true)
+		w.tree.Fork(jobtreetest.Reaper, jobtreetest.Process{Stubborn: true, Process: jobtree.Process{Barred: w.shape == rootDaemonShape}}, true)
 		w.habits[w.tree.LastPID] = &habit{born: now, endAt: end.Add(time.Second), daemon: true}
 	case sudoShape:
 		command.endAt = now.Add(forever)
 		if j.plan.dice%3 == 0 || j.plan.shape == sudoAlarmShape { // the work ignores SIGTERM
 			cleanup = 0
 		}
-		w.fork(herdtest.Process{NoPipe: true, Process: herd.Process{Barred: true}}, habit{endAt: end, cleanup: cleanup})
+		w.fork(jobtreetest.Process{NoPipe: true, Process: jobtree.Process{Barred: true}}, habit{endAt: end, cleanup: cleanup})
 	case nestedShape:
 		j.host.after(tick, j.callLockersh)
 	case podmanShape:
@@ -156,32 +156,32 @@ func (j *fateJob) startCommand() {
 func (w *fateWork) commandOnlyWaits() bool { return w.shape == sudoShape || w.shape == podmanShape }
 
 // fork gives the command a child.
-func (w *fateWork) fork(traits herdtest.Process, h habit) {
+func (w *fateWork) fork(traits jobtreetest.Process, h habit) {
 	h.born = time.Now()
-	w.tree.Fork(herdtest.Command, traits, false)
+	w.tree.Fork(jobtreetest.Command, traits, false)
 	w.habits[w.tree.LastPID] = &h
 }
 
-// noteAction sees each action of the herd before the kernel carries it out.
-func (j *fateJob) noteAction(a herd.Action) {
+// noteAction sees each action of the job tree before the kernel carries it out.
+func (j *fateJob) noteAction(a jobtree.Action) {
 	w := &j.work
 	p, h := w.tree.Find(a.Process.PID), w.habits[a.Process.PID]
 	switch {
-	case a.Verb == herd.Stop:
+	case a.Verb == jobtree.Stop:
 		j.stopPodman()
 	case a.Signal == syscall.SIGALRM && j.plan.shape == sudoAlarmShape:
 		j.host.judgeEnding(j, commandOrProgram, "has a sudo that is told to kill")
 		j.host.reached["call sudo-kills"], w.sudoHasAlarm = true, true
 	}
-	ends := a.Verb == herd.Send && (a.Signal == syscall.SIGTERM || a.Signal == syscall.SIGKILL)
+	ends := a.Verb == jobtree.Send && (a.Signal == syscall.SIGTERM || a.Signal == syscall.SIGKILL)
 	if p == nil || !ends || h.excused {
 		return
 	}
 	target := restOfJob
-	if p.PID == herdtest.Command || w.shape == podmanShape {
+	if p.PID == jobtreetest.Command || w.shape == podmanShape {
 		target = commandOrProgram
 	}
-	j.host.judgeEnding(j, target, fmt.Sprint("gets ", herdtest.Describe(a)))
+	j.host.judgeEnding(j, target, fmt.Sprint("gets ", jobtreetest.Describe(a)))
 	switch {
 	case a.Signal == syscall.SIGKILL && p.Relays:
 		j.host.judgeKillOfSudo(j)
@@ -203,11 +203,11 @@ func (h *habit) tell() {
 }
 
 // belowSudo is the pid of the work of sudoShape.
-const belowSudo = herdtest.Command + 1
+const belowSudo = jobtreetest.Command + 1
 
 // relaySignal lets sudo pass SIGTERM on, and kill after SIGALRM. It can do so only while it runs, and its own death sends nothing (sudo(8)).
 func (w *fateWork) relaySignal() {
-	sudo := w.tree.Find(herdtest.Command)
+	sudo := w.tree.Find(jobtreetest.Command)
 	if w.sudoHasSignal && sudo != nil && sudo.Runs() {
 		w.sudoHasSignal, w.sudoHasRelayed = false, true
 		w.habits[belowSudo].tell()
@@ -221,7 +221,7 @@ func (w *fateWork) relaySignal() {
 	}
 }
 
-// reaper returns the process that has the herd, or nil if lockersh and the shepherd are both gone.
+// reaper returns the process that has the job tree, or nil if lockersh and the shepherd are both gone.
 func (j *fateJob) reaper() *fateProcess {
 	for _, p := range []*fateProcess{j.shepherd, j.wrapper} {
 		if p.lives() {
@@ -231,8 +231,8 @@ func (j *fateJob) reaper() *fateProcess {
 	return nil
 }
 
-// order gives the herd an event.
-func (j *fateJob) order(e herd.Event) {
+// order gives the job tree an event.
+func (j *fateJob) order(e jobtree.Event) {
 	j.work.events = append(j.work.events, e)
 	j.update()
 }
@@ -256,12 +256,12 @@ func (j *fateJob) pins() bool { return j.work.pins() || j.engineTrouble() }
 
 // pins leaves the containers out.
 func (w *fateWork) pins() bool {
-	return w.tree != nil && slices.ContainsFunc(w.tree.Herd.Freed.Without(w.tree.Tree()), herd.Process.Pins)
+	return w.tree != nil && slices.ContainsFunc(w.tree.Rules.Freed.Without(w.tree.Tree()), jobtree.Process.Pins)
 }
 
 // isSpared reports whether a pause would harm the job, and its lock cannot move.
 func (w *fateWork) isSpared() bool {
-	return w.deadline.Pinned && w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Observed })
+	return w.deadline.Pinned && w.hasProcess(func(p *jobtreetest.Process, _ *habit) bool { return p.Observed })
 }
 
 // settle does all that is due in the job, and sets the timer for the next step.
@@ -274,7 +274,7 @@ func (j *fateJob) settle() {
 	j.settleContainer()
 	j.endProcessesWhenDue()
 	if j.reaper().runs() {
-		j.runHerd()
+		j.runJobTree()
 	}
 	if j.stops == 0 {
 		w.continueAll()
@@ -294,7 +294,7 @@ func (j *fateJob) settle() {
 	j.setTimer()
 }
 
-// treeClock converts a moment for the herd, whose clock starts at one hour.
+// treeClock converts a moment for the job tree, whose clock starts at one hour.
 func (j *fateJob) treeClock(t time.Time) time.Duration { return time.Hour + t.Sub(j.began) }
 
 func (j *fateJob) endProcessesWhenDue() {
@@ -310,11 +310,11 @@ func (j *fateJob) endProcessesWhenDue() {
 		h.exited = true
 		w.followContainer()
 		if w.shape == sudoShape && p.PID == belowSudo {
-			sudo := w.habits[herdtest.Command]
+			sudo := w.habits[jobtreetest.Command]
 			sudo.endAt, sudo.status, sudo.told = time.Now(), h.status, h.told
 		}
-		if p.PID == herdtest.Command {
-			j.finished, w.endedByItself = !h.told && h.status == 0, !h.told && h.status < 128 && !w.tree.Herd.Lost
+		if p.PID == jobtreetest.Command {
+			j.finished, w.endedByItself = !h.told && h.status == 0, !h.told && h.status < 128 && !w.tree.Rules.Lost
 			w.obeyed = h.told && h.status == 0
 		}
 		if h.status == savedStatus {
@@ -332,7 +332,7 @@ func (j *fateJob) excuseDaemons() {
 	}
 	for _, p := range w.tree.All {
 		h := w.habits[p.PID]
-		h.counted = h.counted || h.daemon && slices.Contains(w.tree.Herd.Daemons, p.Session) || w.tree.Herd.Freed.Has(p.PID, p.Session)
+		h.counted = h.counted || h.daemon && slices.Contains(w.tree.Rules.Daemons, p.Session) || w.tree.Rules.Freed.Has(p.PID, p.Session)
 		if !h.daemon || h.excused || w.commandEnded.IsZero() {
 			continue
 		}
@@ -346,7 +346,7 @@ func (j *fateJob) excuseDaemons() {
 	}
 }
 
-func (j *fateJob) runHerd() {
+func (j *fateJob) runJobTree() {
 	w := &j.work
 	late, pinned := j.late(), w.deadline.Pinned
 	changed := late != w.tree.IsLate || pinned != w.tree.Confirmed
@@ -355,29 +355,29 @@ func (j *fateJob) runHerd() {
 	events := w.events
 	w.events = nil
 	if changed {
-		events = append(events, herd.Tick{})
+		events = append(events, jobtree.Tick{})
 	}
-	wasPaused := w.tree.Herd.Paused
+	wasPaused := w.tree.Rules.Paused
 	for _, e := range events {
 		if !w.done() {
 			w.tree.Step(e)
 			w.tree.Wait(0)
 		}
 	}
-	if paused := w.tree.Herd.Paused; paused != wasPaused {
+	if paused := w.tree.Rules.Paused; paused != wasPaused {
 		w.pausedUnpinned = !w.isSpared() || w.outerPause
 		j.host.note(j.lock, "%s is paused: %v", j, paused)
 	}
 }
 
-// done reports whether the herd's part is over: see job.Job.Done.
+// done reports whether the job tree's part is over: see job.Job.Done.
 func (w *fateWork) done() bool {
-	h := &w.tree.Herd
+	h := &w.tree.Rules
 	return h.Over() || h.Lost && h.Stuck
 }
 
 func (w *fateWork) result() holder.Result {
-	h := &w.tree.Herd
+	h := &w.tree.Rules
 	r := holder.Result{Status: h.Status.ExitStatus(), Lost: h.Lost, Expired: h.Expired}
 	r.Outlived = len(h.OutOfReach(w.tree.Tree())) > 0
 	if h.Status.Signaled() {
@@ -392,14 +392,14 @@ func (w *fateWork) result() holder.Result {
 // reportProgress gives the holder the events that it has not had yet.
 func (j *fateJob) reportProgress() {
 	w := &j.work
-	h, k := &w.tree.Herd, w.handle
-	awaitsRest := h.Rest == herd.AwaitRest && !h.Aborted || h.Stuck
+	h, k := &w.tree.Rules, w.handle
+	awaitsRest := h.Rest == jobtree.AwaitRest && !h.Aborted || h.Stuck
 	if w.lingersAt.IsZero() && h.CutShort() && awaitsRest {
 		w.lingersAt = time.Now().Add(100 * time.Millisecond)
 	}
 	awaitsWork := h.AwaitsWork() && !j.saves
 	if w.workAt.IsZero() && awaitsWork {
-		w.workAt = time.Now().Add(herd.QuietTime)
+		w.workAt = time.Now().Add(jobtree.QuietTime)
 	}
 	if k != nil && j.shepherd.dead {
 		k.alone.set()
@@ -436,7 +436,7 @@ func (j *fateJob) setTimer() {
 	for _, p := range w.tree.All {
 		consider(w.habits[p.PID].endAt)
 	}
-	if tick := w.tree.Herd.Next(); tick != 0 && !w.tree.Herd.Over() {
+	if tick := w.tree.Rules.Next(); tick != 0 && !w.tree.Rules.Over() {
 		consider(now.Add(tick - j.treeClock(now)))
 	}
 	if c := w.container; c != nil {
@@ -460,7 +460,7 @@ func (j *fateJob) setTimer() {
 // closeAnchors closes the anchors that no process has any more. sudo closes the copy of its child.
 func (j *fateJob) closeAnchors() {
 	w := &j.work
-	hasCopies := w.tree != nil && slices.ContainsFunc(w.tree.All, func(p *herdtest.Process) bool { return !p.Barred })
+	hasCopies := w.tree != nil && slices.ContainsFunc(w.tree.All, func(p *jobtreetest.Process) bool { return !p.Barred })
 	j.anchors = slices.DeleteFunc(j.anchors, func(a *fateAnchor) bool {
 		open := a.owner.lives() || a.inherited && hasCopies
 		if !open {
@@ -471,32 +471,32 @@ func (j *fateJob) closeAnchors() {
 }
 
 // hasProcess reports whether a process that needs the lock meets a condition.
-func (w *fateWork) hasProcess(condition func(*herdtest.Process, *habit) bool) bool {
-	return w.tree != nil && slices.ContainsFunc(w.tree.All, func(p *herdtest.Process) bool {
+func (w *fateWork) hasProcess(condition func(*jobtreetest.Process, *habit) bool) bool {
+	return w.tree != nil && slices.ContainsFunc(w.tree.All, func(p *jobtreetest.Process) bool {
 		h := w.habits[p.PID]
 		return !h.excused && condition(p, h)
 	})
 }
 
 func (w *fateWork) remains() bool {
-	return w.container.exists() || w.hasProcess(func(*herdtest.Process, *habit) bool { return true })
+	return w.container.exists() || w.hasProcess(func(*jobtreetest.Process, *habit) bool { return true })
 }
 
 // hasEndlessWork reports whether a process that nobody may signal ends only when the simulation closes.
 func (w *fateWork) hasEndlessWork() bool {
-	return w.hasProcess(func(p *herdtest.Process, h *habit) bool { return p.Barred && time.Until(h.endAt) > forever/2 })
+	return w.hasProcess(func(p *jobtreetest.Process, h *habit) bool { return p.Barred && time.Until(h.endAt) > forever/2 })
 }
 
 func (w *fateWork) runsInPart() bool {
-	return w.container.exists() && !w.container.paused || w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return p.Runs() })
+	return w.container.exists() && !w.container.paused || w.hasProcess(func(p *jobtreetest.Process, _ *habit) bool { return p.Runs() })
 }
 
 func (w *fateWork) standsInPart() bool {
-	return w.container.exists() && w.container.paused || w.hasProcess(func(p *herdtest.Process, _ *habit) bool { return !p.Runs() })
+	return w.container.exists() && w.container.paused || w.hasProcess(func(p *jobtreetest.Process, _ *habit) bool { return !p.Runs() })
 }
 
 // processes returns a copy of the list of living processes.
-func (w *fateWork) processes() []*herdtest.Process {
+func (w *fateWork) processes() []*jobtreetest.Process {
 	if w.tree == nil {
 		return nil
 	}
@@ -521,7 +521,7 @@ func (w *fateWork) stopAll() {
 // continueAll undoes stopAll. It leaves a process alone if only SIGSTOP keeps it in a pause.
 func (w *fateWork) continueAll() {
 	for _, p := range w.processes() {
-		if h := w.habits[p.PID]; h.stopped && (p.Seized || !w.tree.Herd.Held) {
+		if h := w.habits[p.PID]; h.stopped && (p.Seized || !w.tree.Rules.Held) {
 			h.stopped = false
 			w.tree.Signal(p, syscall.SIGCONT)
 		}

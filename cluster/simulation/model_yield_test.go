@@ -6,9 +6,9 @@ import (
 
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/holding/batch"
-	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
@@ -36,7 +36,7 @@ func (b blow) hangCheckpoint() {
 
 // saveOrEnd is batch.Drain, which also cancels the job. It needs f.mu.
 func (j *fateJob) saveOrEnd() {
-	j.order(herd.Order{Cancel: batch.Drain})
+	j.order(jobtree.Order{Cancel: batch.Drain})
 	j.save()
 }
 
@@ -44,7 +44,7 @@ func (j *fateJob) saveOrEnd() {
 // meanwhile. It needs f.mu.
 func (j *fateJob) save() {
 	j.givesWay = true
-	runner, saved := j.work.habits[herdtest.Command], time.Now().Add(between(j.rng, 0, j.host.notice()+5*time.Second))
+	runner, saved := j.work.habits[jobtreetest.Command], time.Now().Add(between(j.rng, 0, j.host.notice()+5*time.Second))
 	switch {
 	case !saved.Before(runner.endAt):
 	case j.runner.hangs:
@@ -70,7 +70,7 @@ func (j *fateJob) save() {
 
 // isSavedAtTerm lets the runner save its job at the first SIGTERM, unless that job is paused or cannot be saved. It needs f.mu.
 func (j *fateJob) isSavedAtTerm() bool {
-	runner := j.work.habits[herdtest.Command]
+	runner := j.work.habits[jobtreetest.Command]
 	if !j.saves || j.noRun || !commandRuns(j) || runner.told || j.checkpointFails() || j.runner.hangs {
 		return false
 	}
@@ -163,8 +163,8 @@ func (j *fateJob) runMoved() error {
 		j.work.handle = h
 		j.update()
 	})
-	bequeath := func() { h.process.do(func() { j.bequeath(adoption.Terms) }) }
-	exit, err := adoption.RunMoved(j.host.ctx, h.Job(), bequeath, h.frontend)
+	prepareTakeover := func() { h.process.do(func() { j.prepareTakeover(adoption.Terms) }) }
+	exit, err := adoption.RunMoved(j.host.ctx, h.Job(), prepareTakeover, h.frontend)
 	if err == nil {
 		h.process.do(func() { j.host.judgeExit(j, exit.Status) })
 	}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/holding/herd"
-	"github.com/lockerd/lockerd/internal/holding/herd/herdtest"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/holding/jobtree/jobtreetest"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
@@ -72,7 +72,7 @@ func init() { // the faults start jobs, which refer to the list
 		{"kill-named", hasHold, func(b blow) { b.job.killProcess(b.processOf(b.job.hold().Process)) }},
 		{"kill-command", commandLives, func(b blow) {
 			b.job.cutShort, b.job.signalled = true, true
-			b.job.order(herd.Order{Signal: syscall.SIGKILL})
+			b.job.order(jobtree.Order{Signal: syscall.SIGKILL})
 		}},
 		{"kill-job", anyJob, func(b blow) { b.job.kill() }},
 		{"kill-with-relay", hasRelay, func(b blow) {
@@ -90,9 +90,9 @@ func init() { // the faults start jobs, which refer to the list
 		// What the work does.
 		{"finish", (*fateJob).holds, func(b blow) { b.job.endWith(0) }},
 		{"fail", commandLives, func(b blow) { b.job.endWith(1) }},
-		{"end-command", func(j *fateJob) bool { return commandLives(j) && !j.work.commandOnlyWaits() }, func(b blow) { b.job.work.habits[herdtest.Command].endAt = time.Now() }},
-		{"call-sudo", commandRuns, func(b blow) { b.fork(herdtest.Process{Process: herd.Process{Barred: true}}) }},
-		{"debugger", canStartProgram, func(b blow) { b.fork(herdtest.Process{Observed: true}) }},
+		{"end-command", func(j *fateJob) bool { return commandLives(j) && !j.work.commandOnlyWaits() }, func(b blow) { b.job.work.habits[jobtreetest.Command].endAt = time.Now() }},
+		{"call-sudo", commandRuns, func(b blow) { b.fork(jobtreetest.Process{Process: jobtree.Process{Barred: true}}) }},
+		{"debugger", canStartProgram, func(b blow) { b.fork(jobtreetest.Process{Observed: true}) }},
 		{"open-file", func(j *fateJob) bool { return j.has("writes") && commandRuns(j) }, func(b blow) { b.job.work.writes.from = time.Now() }},
 		{"nest", canNest, blow.nest},
 		{"fork", isTied, func(b blow) { b.until(b.job.wrapper.startChild()) }},
@@ -180,14 +180,14 @@ func hasHold(j *fateJob) bool   { return j.hold().stands() }
 func hasRelay(j *fateJob) bool  { return j.work.container.exists() && j.work.container.relay.lives() }
 
 func commandRuns(j *fateJob) bool {
-	return commandLives(j) && j.work.tree.Find(herdtest.Command).Runs()
+	return commandLives(j) && j.work.tree.Find(jobtreetest.Command).Runs()
 }
 
 // canStartProgram is false for a sudo that only runs to pass a signal on.
 func canStartProgram(j *fateJob) bool { return commandRuns(j) && j.work.sudoTold.IsZero() }
 
 func commandLives(j *fateJob) bool {
-	return j.work.tree != nil && j.work.tree.Find(herdtest.Command) != nil
+	return j.work.tree != nil && j.work.tree.Find(jobtreetest.Command) != nil
 }
 
 func isTied(j *fateJob) bool {
@@ -257,7 +257,7 @@ func (b blow) delay() {
 	b.until(b.cut(way))
 }
 
-func (b blow) fork(traits herdtest.Process) {
+func (b blow) fork(traits jobtreetest.Process) {
 	if traits.Barred && b.chance(2) { // as with sudo nginx
 		b.lasts = forever
 	}
@@ -285,7 +285,7 @@ func (b blow) continueWork() {
 	for _, p := range w.processes() {
 		w.tree.Signal(p, syscall.SIGCONT)
 	}
-	b.job.order(herd.Continued{})
+	b.job.order(jobtree.Continued{})
 }
 
 // hangUp is a program that loses all its connections as at an exit, and returns within the grace time.

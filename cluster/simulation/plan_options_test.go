@@ -185,7 +185,7 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 	if k.isInner() && k.has("files") { // only a hold with a failover time can be pinned
 		o.Failover = site.term
 	}
-	t.WaitSession = !t.WaitAll && !k.saves // see herdTerms
+	t.WaitSession = !t.WaitAll && !k.saves // see jobTreeTerms
 	k.failover, k.lease = o.Failover > 0, o.Lease > 0
 	t.Lease, t.Failover, t.Grace, t.LostSignal = o.Lease, o.Failover, site.grace, syscall.SIGTERM
 	if k.lease {

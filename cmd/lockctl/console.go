@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lockerd/lockerd/cmd/lockctl/internal/desk"
+	"github.com/lockerd/lockerd/cmd/lockctl/internal/consoleproxy"
 )
 
 // tokenWait is how long the console waits at its start for the check of its token.
@@ -55,7 +55,7 @@ func (p *program) serveConsole(ctx context.Context, port int, openBrowser bool) 
 	}
 	checking, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
-	refusal := desk.TokenRefusal(checking, node) // the status may be open to everybody
+	refusal := consoleproxy.TokenRefusal(checking, node) // the status may be open to everybody
 	if refusal != "" {
 		return fmt.Errorf("%w: %s", errRefused, plain(refusal))
 	}
@@ -64,7 +64,7 @@ func (p *program) serveConsole(ctx context.Context, port int, openBrowser bool) 
 		return fmt.Errorf("%w: %w; give another --port, or none", errRefused, err)
 	}
 	defer ln.Close()
-	server, path := desk.New(node, consoleUsers())
+	server, path := consoleproxy.New(node, consoleUsers())
 	defer server.Close()
 	address := "http://" + ln.Addr().String() + path
 	if p.json {
@@ -97,7 +97,7 @@ func (p *program) serveConsole(ctx context.Context, port int, openBrowser bool) 
 }
 
 func browse(address string) error {
-	browser, err := desk.Browser(address)
+	browser, err := consoleproxy.Browser(address)
 	if browser == nil {
 		return err
 	}

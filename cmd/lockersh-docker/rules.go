@@ -118,8 +118,8 @@ const (
 	ended
 )
 
-// A sight is the result of one look at a container or an exec.
-type sight struct {
+// An observation is the result of one look at a container or an exec.
+type observation struct {
 	exec    bool
 	silent  bool // the engine has given no usable answer
 	missing bool // the engine does not know it
@@ -137,7 +137,7 @@ type sight struct {
 }
 
 // fate says whether the work may still run, or keeps its name.
-func (s sight) fate() fate {
+func (s observation) fate() fate {
 	switch {
 	case s.silent:
 		return unknown
@@ -192,7 +192,7 @@ const (
 )
 
 // next returns the step that is due for a container.
-func (c course) next(s sight, m moment) step {
+func (c course) next(s observation, m moment) step {
 	doomed := c.doomed(m)
 	graceIsOver := m.late || c.Paused || c.Halted || m.now >= c.KillAt
 	switch {

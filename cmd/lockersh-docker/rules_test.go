@@ -45,24 +45,24 @@ func TestWhichContainersArePartOfTheJob(t *testing.T) {
 
 func TestOnlyEvidenceEndsWork(t *testing.T) {
 	for name, c := range map[string]struct {
-		sight
+		observation
 		want fate
 	}{
-		"it has exited":                      {sight{}, ended},
-		"it was removed":                     {sight{missing: true}, ended},
-		"the engine hangs":                   {sight{silent: true, process: ended}, unknown},
-		"its start is under way":             {sight{mayStart: true}, alive},
-		"its process outlasts the record":    {sight{missing: true, process: alive}, alive},
-		"its process outlasts the exit":      {sight{process: alive}, alive},
-		"the engine is removing it":          {sight{removing: true}, alive},
-		"the engine fails to remove it":      {sight{removing: true, downFor: removalTime}, ended},
-		"its policy may start it again":      {sight{policy: true}, alive},
-		"the job has stopped it":             {sight{policy: true, stopped: true}, ended},
-		"its policy has let it go":           {sight{policy: true, downFor: settleTime}, ended},
-		"a forgotten exec":                   {sight{exec: true, missing: true}, unknown},
-		"a forgotten exec that runs":         {sight{exec: true, missing: true, process: alive}, alive},
-		"a forgotten exec without a process": {sight{exec: true, missing: true, process: ended}, ended},
-		"an exec in a container that ended":  {sight{exec: true, missing: true, outlived: true}, ended},
+		"it has exited":                      {observation{}, ended},
+		"it was removed":                     {observation{missing: true}, ended},
+		"the engine hangs":                   {observation{silent: true, process: ended}, unknown},
+		"its start is under way":             {observation{mayStart: true}, alive},
+		"its process outlasts the record":    {observation{missing: true, process: alive}, alive},
+		"its process outlasts the exit":      {observation{process: alive}, alive},
+		"the engine is removing it":          {observation{removing: true}, alive},
+		"the engine fails to remove it":      {observation{removing: true, downFor: removalTime}, ended},
+		"its policy may start it again":      {observation{policy: true}, alive},
+		"the job has stopped it":             {observation{policy: true, stopped: true}, ended},
+		"its policy has let it go":           {observation{policy: true, downFor: settleTime}, ended},
+		"a forgotten exec":                   {observation{exec: true, missing: true}, unknown},
+		"a forgotten exec that runs":         {observation{exec: true, missing: true, process: alive}, alive},
+		"a forgotten exec without a process": {observation{exec: true, missing: true, process: ended}, ended},
+		"an exec in a container that ended":  {observation{exec: true, missing: true, outlived: true}, ended},
 	} {
 		if got := c.fate(); got != c.want {
 			t.Errorf("%s: got fate %d, want %d", name, got, c.want)
@@ -72,10 +72,10 @@ func TestOnlyEvidenceEndsWork(t *testing.T) {
 
 func TestTheNextStep(t *testing.T) {
 	var (
-		runs       = sight{running: true}
-		paused     = sight{running: true, paused: true}
-		always     = sight{running: true, policy: true}
-		restarting = sight{running: true, policy: true, restarting: true}
+		runs       = observation{running: true}
+		paused     = observation{running: true, paused: true}
+		always     = observation{running: true, policy: true}
+		restarting = observation{running: true, policy: true, restarting: true}
 		fine       = moment{now: 2 * time.Second, grace: 10 * time.Second, pause: true}
 		late       = moment{now: fine.now, grace: fine.grace, pause: true, late: true}
 		expired    = moment{now: fine.now, grace: fine.grace, late: true}
@@ -83,7 +83,7 @@ func TestTheNextStep(t *testing.T) {
 	)
 	for name, c := range map[string]struct {
 		course
-		sight
+		observation
 		moment
 		want step
 	}{
@@ -91,22 +91,22 @@ func TestTheNextStep(t *testing.T) {
 		"the deadline":                    {course{}, runs, late, pause},
 		"the deadline of a lease":         {course{}, runs, expired, kill},
 		"the deadline between two runs":   {course{}, restarting, late, holdBack},
-		"the deadline for an exec":        {course{}, sight{running: true, exec: true}, late, rest},
+		"the deadline for an exec":        {course{}, observation{running: true, exec: true}, late, rest},
 		"contact after our pause":         {course{Paused: true}, paused, fine, unpause},
 		"contact after the job's pause":   {course{}, paused, fine, rest},
-		"contact after holding back":      {course{HeldBack: true}, sight{policy: true}, fine, resume},
-		"a loss after holding back":       {course{HeldBack: true, KillAt: 1, Disarmed: true}, sight{policy: true}, fine, rest},
+		"contact after holding back":      {course{HeldBack: true}, observation{policy: true}, fine, resume},
+		"a loss after holding back":       {course{HeldBack: true, KillAt: 1, Disarmed: true}, observation{policy: true}, fine, rest},
 		"the end":                         {ending, runs, fine, send},
 		"the client may pass a signal on": {course{KillAt: 12 * time.Second, Signal: syscall.SIGTERM}, runs, fine, rest},
 		"the end of the grace":            {course{KillAt: time.Second}, runs, fine, kill},
 		"the end during a pause":          {course{KillAt: time.Hour, Paused: true}, paused, fine, kill},
 		"the end of a halted container":   {course{KillAt: time.Hour, Signal: syscall.SIGTERM, Halted: true}, runs, fine, kill},
 		"the end with a policy":           {ending, always, fine, disarm},
-		"a policy after the exit":         {ending, sight{policy: true}, fine, disarm},
+		"a policy after the exit":         {ending, observation{policy: true}, fine, disarm},
 		"the end between two runs":        {course{KillAt: time.Hour, Disarmed: true}, restarting, fine, stop},
-		"the end with a silent engine":    {ending, sight{silent: true}, fine, rest},
+		"the end with a silent engine":    {ending, observation{silent: true}, fine, rest},
 	} {
-		if got := c.next(c.sight, c.moment); got != c.want {
+		if got := c.next(c.observation, c.moment); got != c.want {
 			t.Errorf("%s: got step %d, want %d", name, got, c.want)
 		}
 	}
@@ -157,12 +157,12 @@ func TestOnlyTwoEqualSweepsConfirmAStop(t *testing.T) {
 		previous, latest catch
 		want             bool
 	}{
-		"all have stayed stopped": {stopped, stopped, true},
-		"the first sweep":         {catch{}, stopped, false},
-		"one ran, and could fork": {catch{stopped.pids, false}, stopped, false},
-		"one runs again":          {stopped, catch{stopped.pids, false}, false},
-		"a new process":           {stopped, catch{[]int{7, 8, 9}, true}, false},
-		"no process is in sight":  {catch{nil, true}, catch{nil, true}, false},
+		"all have stayed stopped":      {stopped, stopped, true},
+		"the first sweep":              {catch{}, stopped, false},
+		"one ran, and could fork":      {catch{stopped.pids, false}, stopped, false},
+		"one runs again":               {stopped, catch{stopped.pids, false}, false},
+		"a new process":                {stopped, catch{[]int{7, 8, 9}, true}, false},
+		"no process is in observation": {catch{nil, true}, catch{nil, true}, false},
 	} {
 		if got := c.latest.confirms(c.previous); got != c.want {
 			t.Errorf("%s: got %v", name, got)

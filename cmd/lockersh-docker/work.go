@@ -36,7 +36,7 @@ type work struct {
 	wake       chan struct{}
 	starts     int       // requests under way that may start it
 	started    time.Time // when the last of them was answered
-	downSince  time.Time // see sight.downFor
+	downSince  time.Time // see observation.downFor
 	unfollowed time.Time // see lull
 	stopSignal string
 	sent       string // the job's last signal to it
@@ -119,10 +119,10 @@ func (r *relay) inspect(path string) (d docker.Details, err error) {
 }
 
 // observe asks the engine and the kernel about the work. The error says why the engine is silent.
-func (r *relay) observe(w *work) (sight, error) {
+func (r *relay) observe(w *work) (observation, error) {
 	asked := time.Now()
 	d, err := r.inspect(w.Path)
-	s := sight{
+	s := observation{
 		exec: isExec(w.Path), missing: errors.Is(err, errMissing),
 		running: d.Runs(), paused: d.State.Paused, restarting: d.State.Restarting,
 		policy:   d.HasPolicy(),
@@ -135,7 +135,7 @@ func (r *relay) observe(w *work) (sight, error) {
 		s.outlived = errors.Is(err, errMissing) || runIsOver
 	}
 	if err != nil && !s.missing {
-		return sight{silent: true}, err
+		return observation{silent: true}, err
 	}
 	// The engine answers the start of an exec before it begins.
 	execMayBegin := s.exec && !s.missing && d.ExitCode == nil && asked.Sub(w.started) < engineTime
@@ -192,7 +192,7 @@ func (r *relay) look(w *work) error {
 }
 
 // take asks the engine for one step. The next look shows its effect.
-func (r *relay) take(next step, w *work, s sight) (err error) {
+func (r *relay) take(next step, w *work, s observation) (err error) {
 	post := func(verb, body string) error {
 		return r.ask(func(ctx context.Context) error { return r.engine.call(ctx, http.MethodPost, w.Path+verb, body, nil) })
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testwait"
 )
 
-// startHeir starts a job that has inherited a file as descriptor 3. It prints "late" there when the file "go" exists.
-func startHeir(t *testing.T) (j *job, out *os.File, info fs.FileInfo) {
+// startWithInheritedFile starts a job that has inherited a file as descriptor 3. It prints "late" there when the file "go" exists.
+func startWithInheritedFile(t *testing.T) (j *job, out *os.File, info fs.FileInfo) {
 	t.Helper()
 	needCRIU(t)
 	out, err := os.Create(filepath.Join(t.TempDir(), "results"))
@@ -32,7 +32,7 @@ func startHeir(t *testing.T) (j *job, out *os.File, info fs.FileInfo) {
 
 func TestJobContinuesBehindANeighbourThatWroteDuringItsCheckpoint(t *testing.T) {
 	t.Parallel()
-	j, out, info := startHeir(t)
+	j, out, info := startWithInheritedFile(t)
 	var neighbour sync.WaitGroup
 	saved, lines := make(chan struct{}), 0
 	neighbour.Go(func() {
@@ -60,7 +60,7 @@ func TestJobContinuesBehindANeighbourThatWroteDuringItsCheckpoint(t *testing.T) 
 // Earlier releases did not mark inherited output, but the caller of the restart may have the file too.
 func TestOutputOfTheCallerIsNotCutAfterAnOlderCheckpoint(t *testing.T) {
 	t.Parallel()
-	j, out, _ := startHeir(t)
+	j, out, _ := startWithInheritedFile(t)
 	file, _ := j.save(t, func(o *Order) { o.Fingerprint = true })
 	runIn(t, j.dir, "touch go; printf 'dead\\nneighbour\\n' >>"+out.Name())
 	restart(t, Plan{File: file, Repeats: true, Streams: [3]*os.File{1: out}})

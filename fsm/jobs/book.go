@@ -27,7 +27,7 @@ func runOfEarlier(r schema.EarlierRun) Run {
 func (rs *Book) HandoverTime() schema.Millis { return rs.handover }
 
 // Begin opens a failure for each of the locks' last runs that has failed. It is called when FormatResults begins.
-func (k *Clerk) Begin(last []schema.EarlierFailure, awaitsHandover bool) {
+func (k *Txn) Begin(last []schema.EarlierFailure, awaitsHandover bool) {
 	if awaitsHandover {
 		k.results.handover = k.Unix
 	}
@@ -40,7 +40,7 @@ func (k *Clerk) Begin(last []schema.EarlierFailure, awaitsHandover bool) {
 }
 
 // Reopen takes over failures from the history, until the last of them has come.
-func (k *Clerk) Reopen(c schema.Reopen) schema.Result {
+func (k *Txn) Reopen(c schema.Reopen) schema.Result {
 	if k.results.handover == 0 {
 		return schema.Result{}
 	}
@@ -63,7 +63,7 @@ func (rs *Book) openEarlier(v schema.EarlierFailure) {
 }
 
 // NoteGiveUp opens a failure for a wait without a Call that has given up.
-func (k *Clerk) NoteGiveUp(c *schema.GiveUp) {
+func (k *Txn) NoteGiveUp(c *schema.GiveUp) {
 	run := &Run{Owner: c.Owner, Host: c.Host, Ended: k.Unix, Waited: c.Waited, Cause: schema.CauseUndelivered, Job: c.Job}
 	for _, lock := range c.Locks {
 		k.noteResult(schema.JobID{Lock: lock, User: c.User, Program: c.Program, Digest: c.Job.Digest}, run, c.Once)
@@ -309,7 +309,7 @@ func (rs *Book) All() []*Result {
 func (rs *Book) Forgotten() []Forgotten { return rs.forgotten }
 
 // Judge remembers the result of a hold that has ended.
-func (k *Clerk) Judge(h *schema.Hold, cause schema.Cause, by string, exit schema.Exit) {
+func (k *Txn) Judge(h *schema.Hold, cause schema.Cause, by string, exit schema.Exit) {
 	if k.Format < schema.FormatResults {
 		return
 	}
@@ -335,10 +335,10 @@ func (k *Clerk) Judge(h *schema.Hold, cause schema.Cause, by string, exit schema
 		k.trim()
 		return
 	}
-	sequel, isSequel := sequelRemedy(run, d.Continues)
+	continuation, isContinuation := continuationRemedy(run, d.Continues)
 	for _, id := range ids {
-		if isSequel {
-			k.closeFailures(id, sequel)
+		if isContinuation {
+			k.closeFailures(id, continuation)
 		}
 		k.noteResult(id, run, h.Run != nil && h.Run.Once)
 	}
@@ -353,7 +353,7 @@ func (k *Clerk) Judge(h *schema.Hold, cause schema.Cause, by string, exit schema
 }
 
 // JudgeLate is RecordLate for the results. It reports whether it has changed one.
-func (k *Clerk) JudgeLate(c schema.Release) (changed bool) {
+func (k *Txn) JudgeLate(c schema.Release) (changed bool) {
 	_, known := c.Exit.Status()
 	if !known && k.Format < schema.FormatDeaths {
 		return false
@@ -397,7 +397,7 @@ func (k *Clerk) JudgeLate(c schema.Release) (changed bool) {
 }
 
 // noteResult adds a run to a job's result. The caller must call trim.
-func (k *Clerk) noteResult(id schema.JobID, run *Run, once bool) {
+func (k *Txn) noteResult(id schema.JobID, run *Run, once bool) {
 	succeeded := run.Verdict() == schema.VerdictSucceeded
 	program := id
 	program.Digest = 0
@@ -426,7 +426,7 @@ func (k *Clerk) noteResult(id schema.JobID, run *Run, once bool) {
 // with the most results lose some, so nobody can push out the results of a user who has fewer. A user keeps open
 // failures longest, above all those of named jobs, and then the jobs that have run more than once. From
 // FormatNamedFirst on, a user loses all results without a job name before any with one.
-func (k *Clerk) trim() {
+func (k *Txn) trim() {
 	rs, bound := k.results, share.ResultBytes(k.Memory)
 	if k.Format >= schema.FormatCalls {
 		bound = share.CallResultBytes(k.Memory)
@@ -510,7 +510,7 @@ type Time struct {
 	Memory    int64 // see [schema.SetMemory]
 }
 
-// Table is what a clerk asks the lock table. The calls change no hold and no waiter.
+// Table is what a transaction asks the lock table. The calls change no hold and no waiter.
 type Table interface {
 	// PossibleLocks returns the locks of a hold, and those that its request or its parents would have taken instead.
 	PossibleLocks(h *schema.Hold) []string
@@ -518,12 +518,12 @@ type Table interface {
 	Queue(lock string) iter.Seq[*schema.Wait]
 }
 
-// A Clerk changes the results. It is valid for one command.
-type Clerk struct {
+// A Txn changes the results. It is valid for one command.
+type Txn struct {
 	Time
 	results *Book
 	table   Table
 }
 
-// At returns a clerk for the command that the table is applying.
-func (rs *Book) At(now Time, table Table) *Clerk { return &Clerk{now, rs, table} }
+// At returns a transaction for the command that the table is applying.
+func (rs *Book) At(now Time, table Table) *Txn { return &Txn{now, rs, table} }

@@ -19,7 +19,7 @@ func numberOf(id schema.RequestID) uint64 {
 }
 
 // failedRun describes a call without a run. w is its waiter, or nil if the table has none.
-func (k *Clerk) failedRun(c *schema.GiveUp, w *schema.Wait, cause schema.Cause) *Run {
+func (k *Txn) failedRun(c *schema.GiveUp, w *schema.Wait, cause schema.Cause) *Run {
 	run := &Run{
 		Owner: c.Owner, Host: c.Host, Ended: k.Unix, Waited: c.Waited, Cause: cause, Exit: c.Exit, Job: c.Job,
 		Call: c.Call, Program: c.Program, Reason: c.Reason, request: numberOf(c.ID),
@@ -40,7 +40,7 @@ func (k *Clerk) failedRun(c *schema.GiveUp, w *schema.Wait, cause schema.Cause) 
 }
 
 // NoteFailedCall opens a failure for a call that has ended without a run. w is its waiter, or nil.
-func (k *Clerk) NoteFailedCall(c *schema.GiveUp, w *schema.Wait) {
+func (k *Txn) NoteFailedCall(c *schema.GiveUp, w *schema.Wait) {
 	run := k.failedRun(c, w, schema.CauseUndelivered)
 	for _, lock := range c.Locks {
 		k.noteCall(lock, c.User, run, c.Once)
@@ -49,7 +49,7 @@ func (k *Clerk) NoteFailedCall(c *schema.GiveUp, w *schema.Wait) {
 }
 
 // HasFailure reports whether the results know the failure of this call, open or closed.
-func (k *Clerk) HasFailure(c *schema.GiveUp) bool {
+func (k *Txn) HasFailure(c *schema.GiveUp) bool {
 	run := k.failedRun(c, nil, schema.CauseUndelivered)
 	job := run.jobOf(c.Locks[0], c.User)
 	if k.results.inLedger(job, run.request) {
@@ -65,12 +65,12 @@ func (k *Clerk) HasFailure(c *schema.GiveUp) bool {
 }
 
 // isLedgersWait reports whether only the ledger can tell if a failed wait still counts: its request may have been repeated.
-func (k *Clerk) isLedgersWait(run *Run) bool {
+func (k *Txn) isLedgersWait(run *Run) bool {
 	return k.hasLedger(run) && run.Fence == 0 && run.steadyCall != 0 && run.Opens()
 }
 
 // NoteLost opens a failure for a waiter whose client may be dead. It closes if that client is heard again.
-func (k *Clerk) NoteLost(c *schema.GiveUp, w *schema.Wait, cause schema.Cause, reason string) {
+func (k *Txn) NoteLost(c *schema.GiveUp, w *schema.Wait, cause schema.Cause, reason string) {
 	run := k.failedRun(c, w, cause)
 	run.Reason = reason
 	if run.request == 0 || !run.Opens() || k.isBackAfterBoot(c, run) {
@@ -89,7 +89,7 @@ func (k *Clerk) NoteLost(c *schema.GiveUp, w *schema.Wait, cause schema.Cause, r
 }
 
 // TakeBackLost forgets that the waiter of a request was lost.
-func (k *Clerk) TakeBackLost(owner string, id schema.RequestID) {
+func (k *Txn) TakeBackLost(owner string, id schema.RequestID) {
 	if len(k.results.linked) == 0 {
 		return
 	}
@@ -103,7 +103,7 @@ func (k *Clerk) TakeBackLost(owner string, id schema.RequestID) {
 // noteUnusedGrant is called for a hold that ends without a run. The call's next request will have another id, so its
 // success could not close the earlier grants of this request, which never arrived. They close now if the client has noted
 // during this hold that the call is away. That note keeps the job failed until the call asks again.
-func (k *Clerk) noteUnusedGrant(h *schema.Hold) {
+func (k *Txn) noteUnusedGrant(h *schema.Hold) {
 	if k.Format < schema.FormatAwayCalls || !h.Call.Stated() || h.Call.Name != "" || numberOf(h.ID) == 0 {
 		return
 	}
@@ -119,7 +119,7 @@ func (k *Clerk) noteUnusedGrant(h *schema.Hold) {
 
 // isAway reports whether a job has a lost waiter of the hold's owner that was noted during that hold. The note that a
 // call is away has an id of its own. A note with the hold's id does not count, because the release takes it back.
-func (k *Clerk) isAway(job schema.JobID, h *schema.Hold) bool {
+func (k *Txn) isAway(job schema.JobID, h *schema.Hold) bool {
 	for lost := range k.results.linked[lostOf(job)] {
 		note := lost.Failure
 		if note.Owner == h.Owner && note.request != numberOf(h.ID) && note.steadyEnd >= k.SteadyTime(h.Began.Table) {
@@ -130,13 +130,13 @@ func (k *Clerk) isAway(job schema.JobID, h *schema.Hold) bool {
 }
 
 // callRun returns the facts of a request's call that the results need. w is its waiter, or nil for a new request.
-func (k *Clerk) callRun(a *schema.Acquire, w *schema.Wait) Run {
+func (k *Txn) callRun(a *schema.Acquire, w *schema.Wait) Run {
 	call := k.CallAtGrant(a.Call, w)
 	return Run{Host: a.Process.Host, Call: a.Call, Program: a.Command, implied: a.ImpliedName, steadyCall: callBegan(&call, k.SteadyTime(k.Now))}
 }
 
 // NoteRequest is called for each Acquire that is not late. Its client lives, so its wait has not failed yet.
-func (k *Clerk) NoteRequest(a *schema.Acquire) {
+func (k *Txn) NoteRequest(a *schema.Acquire) {
 	k.TakeBackLost(a.Owner, a.ID)
 	if k.Format < schema.FormatLedger || !a.Call.Stated() {
 		return
@@ -148,7 +148,7 @@ func (k *Clerk) NoteRequest(a *schema.Acquire) {
 }
 
 // NoteNewClaim is called when a new request is queued or granted. It may be the return of a spare.
-func (k *Clerk) NoteNewClaim(a *schema.Acquire) {
+func (k *Txn) NoteNewClaim(a *schema.Acquire) {
 	if k.Format < schema.FormatLedger || !a.Call.Stated() || !a.IsSpare() {
 		return
 	}
@@ -160,7 +160,7 @@ func (k *Clerk) NoteNewClaim(a *schema.Acquire) {
 
 // isBackAfterBoot reports whether a lost spare has returned before the cluster has noticed its loss. A reset closes no
 // connection, so the host can be faster. A second spare of the same boot proves nothing.
-func (k *Clerk) isBackAfterBoot(c *schema.GiveUp, lost *Run) bool {
+func (k *Txn) isBackAfterBoot(c *schema.GiveUp, lost *Run) bool {
 	if !lost.spare || c.Boot == "" {
 		return false
 	}

@@ -56,7 +56,7 @@ func (d *Dismissal) Describe() string {
 }
 
 // ReplaceMutes ends the mutes that a dismissal covers, and adds its own. If there is no room, it changes no mute.
-func (k *Clerk) ReplaceMutes(d *Dismissal) (refusal string) {
+func (k *Txn) ReplaceMutes(d *Dismissal) (refusal string) {
 	var kept []Mute
 	var users share.Counts
 	for _, v := range k.results.mutes {
@@ -97,7 +97,7 @@ func lacksProgram(e schema.Exit) bool {
 }
 
 // Dismiss closes the open failures of the selected jobs.
-func (k *Clerk) Dismiss(d *Dismissal) {
+func (k *Txn) Dismiss(d *Dismissal) {
 	rs := k.results
 	var dismissed []schema.JobID
 	for _, old := range k.results.All() {

@@ -6,10 +6,10 @@
 // A run is one hold of a job, and its verdict says whether it has succeeded, has failed, or is unknown. A job's name is
 // given by its user, or implied by an option such as --once. A status is late if it arrives after its hold has ended.
 // docs/design/words.md and docs/reference/glossary.md have the other terms.
-// A [Clerk] applies the rules for one command, and sees the rest of the table only through [Table].
+// A [Txn] applies the rules for one command, and sees the rest of the table only through [Table].
 //
 //	book.go      the results, the verdict on an ended hold, and the bound on memory
-//	failures.go  opens and closes failures: remedy.closes decides, and Clerk.closeFailures carries that out
+//	failures.go  opens and closes failures: remedy.closes decides, and Txn.closeFailures carries that out
 //	             (failures_counted.go has the failures without a ledger)
 //	samejob.go   finds the jobs for which a run counts
 //	calls.go     calls that have ended without a run

@@ -17,7 +17,7 @@ func (r *Run) isRefusal() bool {
 
 // closeRefusals closes the refusals that have the name of a success, but not its JobID. It also removes a result that
 // remains only of these, because monitors would expect successes under that id.
-func (k *Clerk) closeRefusals(lock, user string, success *Run) {
+func (k *Txn) closeRefusals(lock, user string, success *Run) {
 	if k.Format < formatRefusals || success.Call.Name == "" {
 		return
 	}

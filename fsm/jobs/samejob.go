@@ -109,14 +109,14 @@ func (r *Run) repeats(earlier *Run) bool {
 
 // judgeCall is judge for a hold with a Call. The run counts for the locks of ids. A hold without a command
 // counts only if it opens or closes a failure, or else monitors would expect successes that it never reports.
-func (k *Clerk) judgeCall(h *schema.Hold, ids []schema.JobID, run *Run, ranCommand bool) {
+func (k *Txn) judgeCall(h *schema.Hold, ids []schema.JobID, run *Run, ranCommand bool) {
 	rs, d, user := k.results, h.Details(), h.UserName()
 	k.addCall(run, h)
-	sequel, isSequel := sequelRemedy(run, d.Continues)
+	continuation, isContinuation := continuationRemedy(run, d.Continues)
 	for _, id := range ids {
-		if isSequel {
+		if isContinuation {
 			for _, job := range rs.continuedJobs(id.Lock, user, run) {
-				k.closeFailures(job, sequel)
+				k.closeFailures(job, continuation)
 			}
 		}
 		closed := false
@@ -144,7 +144,7 @@ func (k *Clerk) judgeCall(h *schema.Hold, ids []schema.JobID, run *Run, ranComma
 }
 
 // addCall gives a run the facts of its hold's Call.
-func (k *Clerk) addCall(run *Run, h *schema.Hold) {
+func (k *Txn) addCall(run *Run, h *schema.Hold) {
 	run.Call, run.Program, run.called, run.request = h.Call, h.Command, callBegan(&h.Call, h.Began.Unix), numberOf(h.ID)
 	run.implied, run.steadyCall, run.steadyEnd = h.Details().ImpliedName, callBegan(&h.Call, k.SteadyTime(h.Began.Table)), k.SteadyTime(k.Now)
 }
@@ -162,7 +162,7 @@ func (rs *Book) continuedJobs(lock, user string, run *Run) []schema.JobID {
 }
 
 // noteCall adds a run to the results of a lock. The caller must call trim.
-func (k *Clerk) noteCall(lock, user string, run *Run, once bool) {
+func (k *Txn) noteCall(lock, user string, run *Run, once bool) {
 	rs := k.results
 	job, succeeded := run.jobOf(lock, user), run.Verdict() == schema.VerdictSucceeded
 	summary := job.Summary()
@@ -192,7 +192,7 @@ func (k *Clerk) noteCall(lock, user string, run *Run, once bool) {
 
 // closeBySuccess closes the failures under a lock that a success mends. It returns the success's job if that has a name, or
 // else the zero value.
-func (k *Clerk) closeBySuccess(lock, user string, success *Run) (named schema.JobID) {
+func (k *Txn) closeBySuccess(lock, user string, success *Run) (named schema.JobID) {
 	rs, r := k.results, remedy{bySuccess, success}
 	k.closeRefusals(lock, user, success)
 	if former := success.asWrapper(); former != nil {
@@ -223,7 +223,7 @@ func (k *Clerk) closeBySuccess(lock, user string, success *Run) (named schema.Jo
 func anyFailure(*Run) bool { return true }
 
 // closeByCleanEnd applies a clean end to its job under a lock, and reports whether it has closed a failure.
-func (k *Clerk) closeByCleanEnd(lock, user string, run *Run) bool {
+func (k *Txn) closeByCleanEnd(lock, user string, run *Run) bool {
 	job, r := run.jobOf(lock, user), remedy{byCleanEnd, run}
 	if job.Name == "" {
 		return k.closeUnnamed(job, r)
@@ -237,7 +237,7 @@ func (k *Clerk) closeByCleanEnd(lock, user string, run *Run) bool {
 
 // closeUnnamed applies a success or a clean end to a job without a name. The run mends the calls that it repeats, and
 // the earlier grants of its own request.
-func (k *Clerk) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
+func (k *Txn) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
 	if k.hasLedger(r.run) && r.run.request != 0 {
 		closed = k.closeFailures(job, remedy{byNewGrant, r.run})
 	}
@@ -252,7 +252,7 @@ func (k *Clerk) closeUnnamed(job schema.JobID, r remedy) (closed bool) {
 const formatOnlySuccess = 16
 
 // closeJob applies a remedy to a job if its last failure was the same work. Each of its lost waiters counts by itself.
-func (k *Clerk) closeJob(job schema.JobID, r remedy, isSameWork func(failure *Run) bool) (closed bool) {
+func (k *Txn) closeJob(job schema.JobID, r remedy, isSameWork func(failure *Run) bool) (closed bool) {
 	ids := []schema.JobID{job}
 	for lost := range k.results.linked[lostOf(job)] {
 		ids = append(ids, lost.JobID)
@@ -377,7 +377,7 @@ func (rs *Book) dropPredecessors(job schema.JobID, success *Run) (expected bool)
 
 // shareSchedule lets a success with Once and without a Call count for the job that has the name of its lock. So hosts
 // with both kinds of clients can take turns.
-func (k *Clerk) shareSchedule(id schema.JobID, success *Run) {
+func (k *Txn) shareSchedule(id schema.JobID, success *Run) {
 	rs, r := k.results, remedy{bySuccess, success}
 	jobs, former := []schema.JobID{{Lock: id.Lock, User: id.User, Name: id.Lock}}, crc32.ChecksumIEEE([]byte(id.Program))
 	for job, j := range rs.byLock[id.Lock] {

@@ -65,9 +65,9 @@ type Vouch struct {
 	Lost   bool
 }
 
-// Reprieve makes all holds that are late or beyond that late anew. It is the first command of a new
+// ExtendAfterElection makes all holds that are late or beyond that late anew. It is the first command of a new
 // leader, because no holder could renew while the cluster had none.
-type Reprieve struct{}
+type ExtendAfterElection struct{}
 
 // Reclaim acts like a request for all holds under a pause. Forfeit holds end, and unwanted ones get their
 // head start, so the caller must repeat it. The result is NotHeld if there is no such pause.
@@ -81,7 +81,7 @@ func (Reclaim) kind() byte { return kindReclaim }
 
 func (Vouch) kind() byte { return kindVouch }
 
-func (Reprieve) kind() byte { return kindReprieve }
+func (ExtendAfterElection) kind() byte { return kindExtendAfterElection }
 
 // Overdue reports whether the hold's host has been silent for longer than Failover.
 func (h *Hold) Overdue(now Millis) bool {

@@ -242,7 +242,7 @@ func (h *Hold) Standing(hosts Hosts, now Millis) Standing {
 	if h.IsReserved() {
 		return StandingReserved
 	}
-	answers, watches := hosts.SightOf(h)
+	answers, watches := hosts.Observes(h)
 	if h.Suspended == nil && !h.OutlastsNotice(now) {
 		s := h.goodStanding(answers, watches, now)
 		lasts := s == StandingWatched || s == StandingRenewed || s == StandingUnproven || s == StandingLimited
@@ -324,9 +324,9 @@ func (h *Hold) badStanding(answers bool, now Millis) Standing {
 	return StandingUnconfirmed
 }
 
-// SightOf says whether the host of a hold answers, and whether the cluster would learn of the end of its process.
+// Observes says whether the host of a hold answers, and whether the cluster would learn of the end of its process.
 // A host without a record has a connected node, or its holds are new or need no watcher.
-func (list Hosts) SightOf(h *Hold) (answers, watches bool) {
+func (list Hosts) Observes(h *Hold) (answers, watches bool) {
 	r, tied := list.Find(h.Process.Origin()), h.Autounlock && h.Tied()
 	switch {
 	case r == nil || r.State.Watches():

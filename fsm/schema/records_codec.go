@@ -119,7 +119,7 @@ func ReadRun(r *wire.Reader, format uint64) *Run {
 	if format >= FormatResults {
 		run.User, run.Job = r.Text(MaxOwner, "user name"), wire.ReadFields(r, (*Job).Fields)
 	}
-	if format >= FormatSequels {
+	if format >= FormatContinuations {
 		run.Begun = r.Bool()
 	}
 	if format >= FormatPrecedence && run.Begun {

@@ -347,11 +347,11 @@ const ClockSlack = Millis(60_000)
 // IsOverdue reports whether the schedule has missed its time at a Unix time.
 func (s Schedule) IsOverdue(unix Millis) bool { return s.Due != 0 && unix > s.Due }
 
-// FormatSequels is the first format with Wait.Continues, Run.Begun, Detail.Intruder and Detail.StartedOver.
-const FormatSequels = 12
+// FormatContinuations is the first format with Wait.Continues, Run.Begun, Detail.Intruder and Detail.StartedOver.
+const FormatContinuations = 12
 
-// sequelLead puts a waiter with Continues before all ordinary ranks, and behind those of [Wait.urgency].
-const sequelLead = math.MinInt64 / 4
+// continuationLead puts a waiter with Continues before all ordinary ranks, and behind those of [Wait.urgency].
+const continuationLead = math.MinInt64 / 4
 
 // A Series is one job with checkpoints, through all its holds. The zero value stands for all other work.
 type Series struct {

@@ -7,13 +7,13 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // A process holds two locks of the kernel during execve(2), and keeps them while a file server hangs.
-// ptrace(2) waits for the first, and a read of /proc/PID/stat for the second (fs/exec.c). The herd needs
+// ptrace(2) waits for the first, and a read of /proc/PID/stat for the second (fs/exec.c). The job tree needs
 // both calls, so one such process can block it. This file ends and pauses a job without them.
 
 // blockedTime is how long one call may take before it counts as blocked. It is longer than stopTime.
@@ -23,7 +23,7 @@ const blockedTime = 500 * time.Millisecond
 type descendant struct{ pid, parent int }
 
 // listBlindly lists the job below the subreaper root, parents first. It leaves the freed processes out.
-func listBlindly(root int, freed herd.Freed) (all []descendant) {
+func listBlindly(root int, freed jobtree.Freed) (all []descendant) {
 	if procfs.Check() != nil { // the pids in /proc would mean other processes
 		return nil
 	}
@@ -42,8 +42,8 @@ func listBlindly(root int, freed herd.Freed) (all []descendant) {
 }
 
 // killBlindly stops all processes first, so that no parent sees its child die, and takes its next step.
-// It only asks sudo to stop: see herd.Process.Relays.
-func killBlindly(root int, freed herd.Freed) {
+// It only asks sudo to stop: see jobtree.Process.Relays.
+func killBlindly(root int, freed jobtree.Freed) {
 	all := listBlindly(root, freed)
 	relays := relaysAmong(all)
 	for _, p := range all {
@@ -59,18 +59,18 @@ func killBlindly(root int, freed herd.Freed) {
 	}
 }
 
-// A backstop keeps the job's deadline while the herd is blocked. The methods accept a nil backstop.
+// A backstop keeps the job's deadline while the job tree is blocked. The methods accept a nil backstop.
 type backstop struct {
 	deadline *deadline
 	pauses   bool // otherwise the job is killed at its deadline
-	freed    func() herd.Freed
+	freed    func() jobtree.Freed
 
 	mu      sync.Mutex
-	timer   *time.Timer // nil while the herd is idle
+	timer   *time.Timer // nil while the job tree is idle
 	stopped map[int]bool
 }
 
-// expect says that the herd begins a call.
+// expect says that the job tree begins a call.
 func (b *backstop) expect() {
 	if b == nil {
 		return
@@ -83,7 +83,7 @@ func (b *backstop) expect() {
 	b.timer.Reset(blockedTime)
 }
 
-// rest says that the herd is idle. It reports whether processes wait for resume.
+// rest says that the job tree is idle. It reports whether processes wait for resume.
 func (b *backstop) rest() (hasStopped bool) {
 	if b == nil {
 		return false
@@ -110,7 +110,7 @@ func (b *backstop) act() {
 	default:
 		killBlindly(os.Getpid(), b.freed())
 	}
-	b.timer.Reset(herd.CheckInterval)
+	b.timer.Reset(jobtree.CheckInterval)
 }
 
 func (b *backstop) stopAll() {
@@ -149,7 +149,7 @@ func (b *backstop) resumeLocked() {
 // coverLoss kills a job that has lost its lock, if the shepherd has not done so in its time.
 func (s *supervisor) coverLoss() {
 	if s.shepherded {
-		killBlindly(s.pid, s.herd.Freed)
+		killBlindly(s.pid, s.jobTree.Freed)
 		s.after(blockedTime, s.coverLoss)
 	}
 }
@@ -174,7 +174,7 @@ func (j *Job) watchStart(started <-chan struct{}) (cause error) {
 		select {
 		case <-started:
 			return nil
-		case <-time.After(herd.CheckInterval):
+		case <-time.After(jobtree.CheckInterval):
 		}
 		all := listBlindly(j.pid, nil)
 		if len(all) != 1 || !slices.Equal(procfs.Of(all[0].pid).Args(), procfs.Of(j.pid).Args()) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testfs"
 	"github.com/lockerd/lockerd/internal/test/testwait"
@@ -32,7 +32,7 @@ func TestProcessThatHangsInExecDelaysNoPause(t *testing.T) {
 	p := startPausable(t, tool+` & tool=$!; (`+steps+`); wait $tool`)
 	testwait.Until(t, "the hang", func() bool { return isExecuting(listBlindly(p.command, nil)[0].pid) })
 	before := p.pause(t)
-	time.Sleep(herd.CheckInterval)
+	time.Sleep(jobtree.CheckInterval)
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
@@ -49,7 +49,7 @@ func TestProcessThatHangsInExecDelaysNoPause(t *testing.T) {
 	}
 }
 
-func TestBackstopKeepsTheDeadlineOfABlockedHerd(t *testing.T) {
+func TestBackstopKeepsTheDeadlineOfABlockedJobTree(t *testing.T) {
 	j, err := Prepare(Options{Argv: []string{"sh", "-c", "sleep 600 & sleep 600 & wait"}})
 	if err == nil {
 		err = j.Open(nil, nil)

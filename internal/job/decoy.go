@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
@@ -40,7 +40,7 @@ func (j *Job) Decoy() (pid int, killed <-chan struct{}, err error) {
 		defer ours.Close()
 		_, _ = io.Copy(io.Discard, ours)
 		select {
-		case j.orders <- herd.Order{Signal: syscall.SIGKILL}:
+		case j.orders <- jobtree.Order{Signal: syscall.SIGKILL}:
 		case <-j.done:
 		}
 		close(gone)

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -28,7 +28,7 @@ type descendantFinder struct {
 
 	mu     sync.Mutex
 	pidfds map[int]*pidfd.Handle // by pid: the pidfds of signalled processes that have not ended
-	freed  herd.Freed            // no search finds these processes
+	freed  jobtree.Freed         // no search finds these processes
 }
 
 // A search of the process table can miss a process in two ways:

@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 )
 
-// This file applies the rule of herd.CommandEnd to a [Foreign] command. Its orphans are not our children, so a
+// This file applies the rule of jobtree.CommandEnd to a [Foreign] command. Its orphans are not our children, so a
 // process counts as an orphan if its parent is not among the command's processes.
 
 // lastWorkLook is the longest time between two looks of WorkEnded.
@@ -36,7 +36,7 @@ func (f *Foreign) WorkEnded() <-chan struct{} {
 		f.work.mu.Lock()
 		f.work.applies = true
 		f.work.mu.Unlock()
-		var free herd.Freed
+		var free jobtree.Freed
 		for pause := time.Millisecond; ; {
 			orphans := orphansAmong(f.descendants.find())
 			// This search has begun after the last look. An orphan that has ended since may have left a new one.
@@ -64,26 +64,26 @@ func orphansAmong(found []process) []process {
 }
 
 // describe leaves out the processes that have ended.
-func describe(orphans []process) (left []herd.Child) {
+func describe(orphans []process) (left []jobtree.Child) {
 	for _, p := range orphans {
-		c := herd.Child{PID: p.pid, Session: sessionOf(p.pid), Shepherd: isShepherd(p.pid)}
-		if stateOf(herd.Process{PID: p.pid, Start: p.start}) != herd.Gone {
+		c := jobtree.Child{PID: p.pid, Session: sessionOf(p.pid), Shepherd: isShepherd(p.pid)}
+		if stateOf(jobtree.Process{PID: p.pid, Start: p.start}) != jobtree.Gone {
 			left = append(left, c)
 		}
 	}
 	return left
 }
 
-func hasWork(left []herd.Child, free herd.Freed) bool {
-	return slices.ContainsFunc(left, func(c herd.Child) bool { return !free.Has(c.PID, c.Session) })
+func hasWork(left []jobtree.Child, free jobtree.Freed) bool {
+	return slices.ContainsFunc(left, func(c jobtree.Child) bool { return !free.Has(c.PID, c.Session) })
 }
 
-func (f *Foreign) free(left []herd.Child) herd.Freed {
+func (f *Foreign) free(left []jobtree.Child) jobtree.Freed {
 	w := &f.work
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	failed := w.succeeded == nil || !w.succeeded()
-	return herd.CommandEnd{Session: f.session, Failed: failed}.Free(left, w.pipe)
+	return jobtree.CommandEnd{Session: f.session, Failed: failed}.Free(left, w.pipe)
 }
 
 // spareFreed hides the processes that keep no lock from all later searches. It judges only once, because the

@@ -4,7 +4,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 )
 
 // groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
@@ -28,10 +28,10 @@ const cancelSpread = 50 * time.Millisecond
 func (s *supervisor) passOn(sig syscall.Signal) {
 	isCopy, spread := time.Since(s.groupSignals[sig]) < groupSignalTime, groupSpread
 	if sig == s.opts.CancelSignal {
-		s.tell(herd.Order{Cancel: sig})
+		s.tell(jobtree.Order{Cancel: sig})
 	}
 	if Cancels(sig) && !isCopy {
-		s.tell(herd.Order{Cancel: sig})
+		s.tell(jobtree.Order{Cancel: sig})
 		spread, s.lingering = cancelSpread, false
 	}
 	sentToGroup := s.sentinel.saw(sig, spread)
@@ -39,7 +39,7 @@ func (s *supervisor) passOn(sig syscall.Signal) {
 	case sentToGroup:
 		s.groupSignals[sig] = time.Now()
 	case !isCopy:
-		s.tell(herd.Order{Signal: sig})
+		s.tell(jobtree.Order{Signal: sig})
 		s.checkSentinelLater(groupSignalTime, lateSignal{signal: sig})
 	}
 }
@@ -59,13 +59,13 @@ func (s *supervisor) passOnHalt(sig syscall.Signal) {
 		//     command is running, so stopWith does nothing.
 		//   - The user pressed Ctrl-Z again right after fg, which makes the kernel discard our
 		//     pending SIGCONT (signal(7)). The command is stopped again, so stopWith stops us too.
-		s.stopWith(s.herd.Command)
+		s.stopWith(s.jobTree.Command)
 		return
 	}
 	sentToGroup := s.sentinel.saw(sig, groupSpread)
-	if !sentToGroup && s.herd.Command != 0 {
+	if !sentToGroup && s.jobTree.Command != 0 {
 		// Not through the shepherd: a SIGCONT could then arrive after we have stopped with the command.
-		_ = syscall.Kill(s.herd.Command, sig)
+		_ = syscall.Kill(s.jobTree.Command, sig)
 		s.checkSentinelLater(groupSignalTime, lateSignal{signal: sig})
 	}
 }

@@ -22,7 +22,7 @@ func TestEachRequestKeepsItsOwnDescriptor(t *testing.T) {
 		}
 		defer file.Close()
 		sent = append(sent, file)
-		wrapper.send(request{Will: []byte("no descriptor")}, nil)
+		wrapper.send(request{TakeoverState: []byte("no descriptor")}, nil)
 		wrapper.send(q, file)
 	}
 	wrapper.socket.Close()

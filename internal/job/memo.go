@@ -8,7 +8,7 @@ import "bytes"
 // maxMemo is the largest length of a memo, in bytes.
 const maxMemo = 4096
 
-// SetMemo lets Heir.StandIn leave a text for the wrapper, and for later calls of the heir. Only the first text counts, up to
+// SetMemo lets Takeover.StandIn leave a text for the wrapper, and for later calls of the Takeover. Only the first text counts, up to
 // 4096 bytes or a zero byte. SetMemo does nothing without Options.Pause, or if the host forbids memfd_create(2).
 func (j *Job) SetMemo(text string) {
 	if j.Memo() == "" {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testenv"
@@ -67,7 +67,7 @@ func (p *pausable) pause(t *testing.T) int {
 	t.Helper()
 	p.move(t, 0)
 	testwait.Until(t, "the pause", p.paused.Load, p.progress)
-	time.Sleep(2 * herd.CheckInterval) // a write may still be in the kernel
+	time.Sleep(2 * jobtree.CheckInterval) // a write may still be in the kernel
 	return p.count()
 }
 
@@ -109,7 +109,7 @@ func TestPausedJobTakesNoStepAndGoesOnLater(t *testing.T) {
 				testwait.Until(t, "the job to stop again", standsStill)
 				before = p.count()
 			}
-			time.Sleep(herd.CheckInterval)
+			time.Sleep(jobtree.CheckInterval)
 			if got := p.count(); got != before {
 				t.Errorf("the paused job took %d steps", got-before)
 			}
@@ -171,7 +171,7 @@ func TestWrapperPausesTheJobOfAKilledShepherd(t *testing.T) {
 	_ = syscall.Kill(p.PID(), syscall.SIGKILL)
 	<-p.Alone()
 	before := p.pause(t)
-	time.Sleep(herd.CheckInterval)
+	time.Sleep(jobtree.CheckInterval)
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
@@ -186,7 +186,7 @@ func TestStoppedShepherdKeepsTheDeadline(t *testing.T) {
 		return isStopped(p.CommandPID())
 	})
 	before := p.pause(t)
-	time.Sleep(herd.CheckInterval)
+	time.Sleep(jobtree.CheckInterval)
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
@@ -217,7 +217,7 @@ func (p *pausable) finish(t *testing.T) {
 func (p *pausable) pauseAndGoOn(t *testing.T) {
 	t.Helper()
 	before := p.pause(t)
-	time.Sleep(herd.CheckInterval)
+	time.Sleep(jobtree.CheckInterval)
 	if got := p.count(); got != before {
 		t.Errorf("the paused job took %d steps", got-before)
 	}
@@ -257,7 +257,7 @@ func TestJobThatCannotBePausedUnseenIsPinned(t *testing.T) {
 	p.deadline.mu.Lock()
 	p.deadline.set(bootTime(t) | pinBit)
 	p.deadline.mu.Unlock()
-	time.Sleep((maxNudges + 2) * herd.CheckInterval)
+	time.Sleep((maxNudges + 2) * jobtree.CheckInterval)
 	before := p.count()
 	testwait.Until(t, "steps after the deadline", func() bool { return p.count() > before+2 })
 	p.move(t, time.Hour) // without its program, gdb would be paused before it can exit

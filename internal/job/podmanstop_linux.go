@@ -108,7 +108,7 @@ func (c container) call(words ...string) (argv, env []string) {
 	return slices.Concat([]string{"/bin/sh", "-c", `exec "$@" </dev/null >/dev/null 2>&1`, "sh"}, c.podman, words, []string{c.id}), env
 }
 
-// stopContainer implements herd.Stop. Its podman is part of the job, so it cannot hit a container that the next job
+// stopContainer implements jobtree.Stop. Its podman is part of the job, so it cannot hit a container that the next job
 // has started again. If podman fails, the container still gets the signal.
 func (d *driver) stopContainer(conmon int, sig syscall.Signal) {
 	c := containerOf(conmon)
@@ -131,7 +131,7 @@ func (d *driver) stopContainer(conmon int, sig syscall.Signal) {
 	d.retireContainer(conmon)
 }
 
-// retireContainer implements herd.Retire. Its podman is no part of the job, because it must outlast a kill.
+// retireContainer implements jobtree.Retire. Its podman is no part of the job, because it must outlast a kill.
 func (d *driver) retireContainer(conmon int) {
 	if d.retired[conmon] || d.roles[conmon].removes {
 		return

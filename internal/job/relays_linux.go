@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
-// relaysAmong returns the pids to which herd.Process.Relays applies. With a terminal of its own, sudo has two
+// relaysAmong returns the pids to which jobtree.Process.Relays applies. With a terminal of its own, sudo has two
 // such processes above its command. relaysAmong never blocks: see [listBlindly].
 func relaysAmong(all []descendant) (relays []int) {
 	parentOf, barred := make(map[int]int), make(map[int]bool)

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/internal/test/testsig"
@@ -122,7 +122,7 @@ func TestRuleForTheEndOfAJob(t *testing.T) {
 		commands[i] = jobs[i].nextPID(t)
 		workers[i] = jobs[i].nextPID(t)
 	}
-	time.Sleep(herd.DaemonAge + 3*herd.CensusInterval)
+	time.Sleep(jobtree.DaemonAge + 3*jobtree.CensusInterval)
 	for i, c := range cases {
 		c.end(jobs[i])
 	}
@@ -233,7 +233,7 @@ func TestTreeIsFoundWithoutListsOfChildren(t *testing.T) {
 	})
 }
 
-func TestDeskAnswersOnlyDescendants(t *testing.T) {
+func TestPauseListenerAnswersOnlyDescendants(t *testing.T) {
 	testenv.Need(t, testenv.SocketPeers)
 	j := startShepherded(t, `echo $$; env -i "$0" getenv WRAPPED; exec sleep 1000`)
 	command := j.nextPID(t)

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
@@ -36,7 +36,7 @@ func TestOldNewsOfAStoppedShepherdLeavesTheCommandRunning(t *testing.T) {
 		if late {
 			d.extend(1, false)
 		}
-		s := newSupervisor(j, newDriver(j, herd.Terms{}))
+		s := newSupervisor(j, newDriver(j, jobtree.Terms{}))
 		s.phase = phaseRunning
 		s.shepherdChanged(stopped)
 		s.shepherdChanged(continued)
@@ -51,7 +51,7 @@ func TestOldNewsOfAStoppedShepherdLeavesTheCommandRunning(t *testing.T) {
 func TestDriversShareTheirClock(t *testing.T) {
 	var before, after unix.Timespec
 	errBefore := unix.ClockGettime(unix.CLOCK_MONOTONIC, &before)
-	now := newDriver(newJob(Options{}), herd.Terms{}).Now()
+	now := newDriver(newJob(Options{}), jobtree.Terms{}).Now()
 	errAfter := unix.ClockGettime(unix.CLOCK_MONOTONIC, &after)
 	if errBefore != nil || errAfter != nil || now < time.Duration(before.Nano()) || now > time.Duration(after.Nano()) {
 		t.Errorf("the driver's clock says %d, between %d and %d; errors: %v, %v", now, before.Nano(), after.Nano(), errBefore, errAfter)

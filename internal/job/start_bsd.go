@@ -55,7 +55,7 @@ func (j *Job) wait(path string, sock int, started chan<- error) {
 		case err != nil && len(descendants()) == 0:
 			return
 		case err != nil:
-			// On macOS, descendants may live on when no child is left. This change makes the herd look again.
+			// On macOS, descendants may live on when no child is left. This change makes the job tree look again.
 			time.Sleep(killInterval)
 		case !c.ended():
 			// Report every stop as one by SIGTSTP. On these systems, WaitStatus.Stopped returns false

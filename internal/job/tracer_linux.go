@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -58,13 +58,13 @@ func (p *tracer) onThread(f func()) {
 }
 
 // seize reports whether the process can no longer execute its program. Parents must come first.
-func (p *tracer) seize(process herd.Process) (seized bool) {
+func (p *tracer) seize(process jobtree.Process) (seized bool) {
 	pid := process.PID
 	if _, known := p.delegated[pid]; !known {
 		p.delegated[pid] = p.delegated[process.Parent] || p.delegate(pid)
 	}
 	switch {
-	case p.delegated[pid] || stateOf(process) == herd.Gone:
+	case p.delegated[pid] || stateOf(process) == jobtree.Gone:
 		return true
 	case process.Start == 0: // /proc does not show its threads
 		return false
@@ -158,7 +158,7 @@ func (p *tracer) seizeThread(pid int, thread procfs.Dir) bool {
 // maxNudges is how many signals may fail to stop a thread. The first may come before its tracer is paused.
 const maxNudges = 3
 
-// nudge stops a thread whose tracer is part of the job: see nudgeFor. The herd repeats the call at each
+// nudge stops a thread whose tracer is part of the job: see nudgeFor. The job tree repeats the call at each
 // check while the thread runs. nudge reports false if the thread keeps blocking the signal, or takes it
 // by sigwait(3).
 func (p *tracer) nudge(pid int, thread procfs.Dir, s procfs.Stat) bool {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/bsdproc"
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
@@ -75,7 +75,7 @@ type descendantFinder struct {
 
 	mu    sync.Mutex
 	known map[int]uint64 // the start times of the processes that the last search found, by pid
-	freed herd.Freed     // no search finds these processes
+	freed jobtree.Freed  // no search finds these processes
 }
 
 // own finds the descendants of this process.

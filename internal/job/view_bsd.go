@@ -5,34 +5,36 @@ package job
 import (
 	"syscall"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 )
 
 // treeOf lists our descendants. These systems have no shepherd, so the root is always this process.
-func treeOf(int, *herd.Progress) (tree []herd.Process) {
+func treeOf(int, *jobtree.Progress) (tree []jobtree.Process) {
 	for _, p := range descendants() {
-		tree = append(tree, herd.Process{PID: p.pid, Session: sessionOf(p.pid), Start: p.start, Barred: p.unsure || probe(p.pid) == syscall.EPERM})
+		tree = append(tree, jobtree.Process{PID: p.pid, Session: sessionOf(p.pid), Start: p.start, Barred: p.unsure || probe(p.pid) == syscall.EPERM})
 	}
 	return tree
 }
 
-func processFor(p herd.Process) process { return process{pid: p.PID, start: p.Start, unsure: p.Barred} }
+func processFor(p jobtree.Process) process {
+	return process{pid: p.PID, start: p.Start, unsure: p.Barred}
+}
 
-func stateOf(p herd.Process) herd.State {
+func stateOf(p jobtree.Process) jobtree.State {
 	if hasEnded(p.PID) {
-		return herd.Gone
+		return jobtree.Gone
 	}
-	return herd.Running
+	return jobtree.Running
 }
 
 // Without a deadline, nothing is ever paused.
 type tracer struct{}
 
-func newTracer() *tracer                { return nil }
-func (*tracer) onThread(f func())       { f() }
-func (*tracer) seize(herd.Process) bool { return false }
-func (*tracer) release() bool           { return true }
-func awaitStop(herd.Process)            {}
+func newTracer() *tracer                   { return nil }
+func (*tracer) onThread(f func())          { f() }
+func (*tracer) seize(jobtree.Process) bool { return false }
+func (*tracer) release() bool              { return true }
+func awaitStop(jobtree.Process)            {}
 
 // Podman runs its containers in a virtual machine here.
 func podmanRoleOf(int) podmanRole { return podmanRole{} }

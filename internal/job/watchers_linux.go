@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
@@ -21,7 +21,7 @@ import (
 //   - A parent that reads SIGCHLD from a signalfd(2), with the cause. script(1) then stops itself.
 
 // findWatchers sets Traced and Watcher in the tree below the subreaper root.
-func findWatchers(root int, tree []herd.Process) {
+func findWatchers(root int, tree []jobtree.Process) {
 	withinReach := make(map[int]bool, len(tree))
 	for _, p := range tree {
 		withinReach[p.PID] = !p.Pins()

@@ -5,13 +5,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/internal/holding/herd"
+	"github.com/lockerd/lockerd/internal/holding/jobtree"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
 )
 
 // A WorkPipe is a pipe whose write end a command inherits, as it would inherit the lock's file from flock(1). It tells
-// the command's work from the servers that it has started: see herd.CommandEnd. Nothing is ever written. A checkpoint
+// the command's work from the servers that it has started: see jobtree.CommandEnd. Nothing is ever written. A checkpoint
 // accepts such a write end, whereas it would refuse a read end.
 //
 // All methods accept nil, which stands for a command without a work pipe. Any process may then be work.
@@ -45,7 +45,7 @@ func (w *WorkPipe) Lend(start func()) {
 	start()
 }
 
-// MayHoldPipe implements herd.OrphanView. It is false only on evidence: the pipe has no writer, or /proc shows the
+// MayHoldPipe implements jobtree.OrphanView. It is false only on evidence: the pipe has no writer, or /proc shows the
 // descriptors of the process and of all its descendants.
 func (w *WorkPipe) MayHoldPipe(pid int) bool {
 	if w == nil {
@@ -90,5 +90,5 @@ func (w *WorkPipe) mayBeOpenIn(pid int) bool {
 	return !shown && !hasEnded(pid)
 }
 
-// State implements herd.OrphanView.
-func (*WorkPipe) State(p herd.Process) herd.State { return stateOf(p) }
+// State implements jobtree.OrphanView.
+func (*WorkPipe) State(p jobtree.Process) jobtree.State { return stateOf(p) }

@@ -148,7 +148,7 @@ var mistakes = []mistake{
 		simulation("files hang-filer cancel time", 7, "LATE WRITE|writes are pending"),
 	},
 	{
-		"writes-not-bequeathed", "the shepherd is not told of the writes",
+		"writes-not-shared", "the shepherd is not told of the writes",
 		"internal/holding/keep/driver.go", "d.job.setTerms(a.Terms)", "d.job.terms.set(a.Terms)",
 		simulation("failover writes agent trap kill-lockersh time", 1, "LATE WRITE"),
 	},
@@ -203,7 +203,7 @@ var mistakes = []mistake{
 		simulation("hold snapshot", 1, "UNPROTECTED"), // a time limit moves the lock of a living job, and a plain break does not
 	},
 	{
-		"heir-without-anchor", "the shepherd takes no anchor after the end of lockersh",
+		"takeover-without-anchor", "the shepherd takes no anchor after the end of lockersh",
 		"internal/holding/holder/holder.go", "s.do(TakeAnchor{})", "",
 		simulation("lock agent trap kill-lockersh", 1, "UNPROTECTED"),
 	},
@@ -219,37 +219,37 @@ var mistakes = []mistake{
 	},
 	{
 		"pause-kills", "a late job with failover is killed, and not paused",
-		"internal/holding/herd/pause.go", "wanted && s.late && !s.Pause", "wanted && s.late",
+		"internal/holding/jobtree/pause.go", "wanted && s.late && !s.Pause", "wanted && s.late",
 		simulation("failover servers-down", 2, "KILLED"),
 	},
 	{
 		"spared-without-pin", "a late job is spared without a confirmed pin",
-		"internal/holding/herd/pause.go", "s.view.PinConfirmed() && ", "",
+		"internal/holding/jobtree/pause.go", "s.view.PinConfirmed() && ", "",
 		simulation("failover single debugger cut time", 16, "UNPROTECTED"),
 	},
 	{
 		"lost-job-is-over", "a job that has lost its lock is over with its command",
-		"internal/holding/herd/herd.go", "h.doomed() || h.WaitAll", "h.WaitAll",
+		"internal/holding/jobtree/rules.go", "h.doomed() || h.WaitAll", "h.WaitAll",
 		simulation("lock trap break", 1, "UNPROTECTED"),
 	},
 	{
 		"grace-in-pause", "a paused job is continued to hear of its loss",
-		"internal/holding/herd/end.go", "grace <= 0 || s.Held || s.late", "grace <= 0",
-		ownTest("./internal/holding/herd", "TestScripts"),
+		"internal/holding/jobtree/end.go", "grace <= 0 || s.Held || s.late", "grace <= 0",
+		ownTest("./internal/holding/jobtree", "TestScripts"),
 	},
 	{
 		"lease-without-deadline", "the shepherd does not kill a job at the end of its lease",
-		"internal/holding/herd/pause.go", "s.Expired = true\n\t\ts.lose()", "",
+		"internal/holding/jobtree/pause.go", "s.Expired = true\n\t\ts.lose()", "",
 		simulation("lease stop-lockersh time", 1, "UNPROTECTED"),
 	},
 	{
 		"sudo-killed-first", "sudo is killed before it can pass a signal on",
-		"internal/holding/herd/relays.go", "p.Relays && !s.due(s.relays.killAt[p.PID])", "false",
+		"internal/holding/jobtree/relays.go", "p.Relays && !s.due(s.relays.killAt[p.PID])", "false",
 		simulation("failover sudo cut break", 3, "UNPROTECTED"),
 	},
 	{
 		"root-daemon-keeps-lock", "a daemon that no signal reaches keeps the lock after a loss",
-		"internal/holding/herd/census.go", "claimed[pid] && process.Barred", "false",
+		"internal/holding/jobtree/census.go", "claimed[pid] && process.Barred", "false",
 		simulation("replace sudo-daemon finish", 1, "STUCK"),
 	},
 	{

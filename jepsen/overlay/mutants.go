@@ -421,7 +421,7 @@ func drift() schema.QueueNumber {
 	{
 		Name: "left-workers", About: "lockersh releases the lock of a killed command while its workers run",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"internal/holding/herd/herd.go", "	return !h.Working\n", "	return true\n"}},
+		Patches:  []Patch{{"internal/holding/jobtree/rules.go", "	return !h.Working\n", "	return true\n"}},
 		Lockersh: true, Workload: "jobs", Nodes: 3,
 	},
 	{
@@ -433,15 +433,15 @@ func drift() schema.QueueNumber {
 	{
 		Name: "no-pause", About: "a job that has lost contact runs on",
 		Check:    "one job at a time",
-		Patches:  []Patch{{"internal/holding/herd/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
+		Patches:  []Patch{{"internal/holding/jobtree/pause.go", "(s.late || s.pause.outer > 0)", "s.pause.outer > 0"}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},
 	{
 		Name: "early-resume", About: "a paused job goes on at the cluster's first answer, although no renewal has succeeded",
 		Check: "one job at a time",
 		Patches: []Patch{{
-			"internal/job/driver.go", "func (d *driver) handle(e herd.Event) {\n",
-			"func (d *driver) handle(e herd.Event) {\n	if o, _ := e.(herd.Order); o.Lose && d.Held {\n		d.perform(herd.Action{Verb: herd.Release})\n		time.Sleep(200 * time.Millisecond)\n	}\n",
+			"internal/job/driver.go", "func (d *driver) handle(e jobtree.Event) {\n",
+			"func (d *driver) handle(e jobtree.Event) {\n	if o, _ := e.(jobtree.Order); o.Lose && d.Held {\n		d.perform(jobtree.Action{Verb: jobtree.Release})\n		time.Sleep(200 * time.Millisecond)\n	}\n",
 		}},
 		Lockersh: true, Workload: "failover", Nemesis: []string{"hostcut"}, Nodes: 3, Time: 20 * time.Second,
 	},

@@ -10,7 +10,7 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// Rights is what one caller may change. Like [Sight], it lets a server apply the rules of an agent.
+// Rights is what one caller may change. Like [Visibility], it lets a server apply the rules of an agent.
 // It only predicts: each request is checked when it comes.
 type Rights struct {
 	Operates  bool // it has each [Right], but not for Unbreakable locks
@@ -18,8 +18,8 @@ type Rights struct {
 	Dismisses bool // the failures of User
 
 	Breaks      bool
-	Unbreakable Sight // hides the locks that a rule keeps the caller from breaking
-	OnlyOwn     bool  // it may break only the holds of User
+	Unbreakable Visibility // hides the locks that a rule keeps the caller from breaking
+	OnlyOwn     bool       // it may break only the holds of User
 
 	User   string
 	Proven bool
@@ -54,7 +54,7 @@ func (r Rights) MayOperate(locks ...string) bool { return r.Operates && r.Unbrea
 
 // MayOperateBelow is like MayOperate, for all locks that begin with a prefix.
 func (r Rights) MayOperateBelow(prefix string) bool {
-	excludes := func(rule SightRule) bool { return rule.Hides && strings.HasPrefix(rule.Prefix, prefix) }
+	excludes := func(rule VisibilityRule) bool { return rule.Hides && strings.HasPrefix(rule.Prefix, prefix) }
 	return r.MayOperate(prefix) && !slices.ContainsFunc(r.Unbreakable, excludes)
 }
 
@@ -65,7 +65,7 @@ func (r Rights) MayDismiss(lock, user string) bool {
 
 func (r Rights) isUser(user string) bool { return Caller{User: r.User}.is(user) }
 
-// Recoded is like [Sight.Recoded].
+// Recoded is like [Visibility.Recoded].
 func (r Rights) Recoded(f func(string) string) Rights {
 	r.Unbreakable, r.User, r.Actor = r.Unbreakable.Recoded(f), f(r.User), f(r.Actor)
 	return r

@@ -33,15 +33,15 @@ const (
 
 // historyRead is a request to read the history.
 type historyRead struct {
-	request *http.Request
-	who     access.Caller
-	recent  bool
-	named   bool
-	source  history.Source
-	sequels *history.Sequels
-	query   history.Query
-	admin   bool
-	sees    func(locks []string) bool
+	request       *http.Request
+	who           access.Caller
+	recent        bool
+	named         bool
+	source        history.Source
+	continuations *history.Continuations
+	query         history.Query
+	admin         bool
+	sees          func(locks []string) bool
 }
 
 // readHistory returns a handler that checks a request, and answers with the result of f.
@@ -76,7 +76,7 @@ func (p *webPort) readHistory(wait time.Duration, f func(context.Context, histor
 			failNode(w, context.Cause(ctx))
 			return
 		}
-		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, named: named, source: p.node.History, sequels: p.sequels(), query: q, admin: who.IsAdmin(), sees: sees})
+		v, err := f(ctx, historyRead{request: r, who: who, recent: recent, named: named, source: p.node.History, continuations: p.continuations(), query: q, admin: who.IsAdmin(), sees: sees})
 		if errors.Is(err, history.ErrNoRun) {
 			fail(w, http.StatusNotFound, err)
 			return
@@ -100,7 +100,7 @@ func historyPage(ctx context.Context, h historyRead) (any, error) {
 		if !h.sees(r.Locks) {
 			return false
 		}
-		d, n := h.sequels.Describe(ctx, r, h.admin), len(page.Records)
+		d, n := h.continuations.Describe(ctx, r, h.admin), len(page.Records)
 		switch {
 		case r.Kind == history.Gap && n > 0 && page.Records[n-1].Kind == api.RecordGap && page.Records[n-1].Began <= r.Ended:
 			page.Records[n-1].Began = r.Began

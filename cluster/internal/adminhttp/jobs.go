@@ -25,9 +25,9 @@ func (h historyRead) job() []byte {
 	return []byte(transport.FromUTF8(h.request.URL.Query().Get("job")))
 }
 
-// sequels returns the sequels for one answer.
-func (p *webPort) sequels() *history.Sequels {
-	return &history.Sequels{Source: p.node.Jobs}
+// continuations returns the continuations for one answer.
+func (p *webPort) continuations() *history.Continuations {
+	return &history.Continuations{Source: p.node.Jobs}
 }
 
 // output answers GET /v1/output.
@@ -39,7 +39,7 @@ func (p *webPort) output(ctx context.Context, h historyRead) (any, error) {
 		return p.access.MayReadOutput(h.who, r.UserName(), r.Proven)
 	}, h.admin)
 	if err == nil && mayMove {
-		history.CopySequel(&o.Run, h.sequels.Job(ctx, string(h.query.Lock)))
+		history.CopyContinuation(&o.Run, h.continuations.Job(ctx, string(h.query.Lock)))
 	}
 	if errors.Is(err, history.ErrNoRun) {
 		err = fmt.Errorf("%w of %s: lockctl jobs lists the names, and lockctl history --failed the fences", err, transport.Excerpt(string(h.query.Lock)))

@@ -144,7 +144,7 @@ func (s *session) checkMissingHold(q *transport.Request) error {
 // visibleTable returns the holds and waiters that the client may list.
 func (s *session) visibleTable(q *transport.Request) (schema.Table, error) {
 	t, err := s.node.Table(s.ctx, false)
-	return s.cfg.Access.Sight(s.caller(q)).Visible(t), err
+	return s.cfg.Access.Visibility(s.caller(q)).Visible(t), err
 }
 
 // cycle returns the description of a deadlock. If the deadlock involves locks that the client may

@@ -35,7 +35,7 @@ func (q *localQueue) Pop() any {
 }
 
 // joinQueue adds a subscriber to those for its lock. The caller has locked d.mu.
-func (d *newsDesk) joinQueue(v *subscriber) {
+func (d *newsPoller) joinQueue(v *subscriber) {
 	name := v.request.Locks[0]
 	if d.queues[name] == nil {
 		d.queues[name] = new(localQueue)
@@ -46,7 +46,7 @@ func (d *newsDesk) joinQueue(v *subscriber) {
 // leaveQueue removes a subscriber, and may be repeated. If that was the oldest one for its lock, the next
 // one hears "soon". This needs no word from the leader, and alerts at most one waiter of each node and lock.
 // The caller has locked d.mu.
-func (d *newsDesk) leaveQueue(v *subscriber) {
+func (d *newsPoller) leaveQueue(v *subscriber) {
 	queue, wasOldest := v.queue, v.index == 0
 	if queue == nil {
 		return
@@ -61,7 +61,7 @@ func (d *newsDesk) leaveQueue(v *subscriber) {
 	}
 }
 
-func (d *newsDesk) tellSoon(v *subscriber) {
+func (d *newsPoller) tellSoon(v *subscriber) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if v.queue != nil {

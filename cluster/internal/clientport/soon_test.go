@@ -12,7 +12,7 @@ import (
 
 func TestOnlyTheOldestWaiterOfALockHearsSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &newsDesk{queues: make(map[string]*localQueue)}
+		d := &newsPoller{queues: make(map[string]*localQueue)}
 		var all []*subscriber
 		var told []int
 		for i, lock := range []string{"a", "b", "a", "a", "a", "b", "a"} {

@@ -30,17 +30,17 @@ type tieRecord struct {
 	grace    time.Duration
 }
 
-// Sights returns what is known of some keys, and leaves out the unknown ones.
-func (ts *Ties) Sights(keys []tie.Key) map[tie.Key]tie.Sight {
+// Observations returns what is known of some keys, and leaves out the unknown ones.
+func (ts *Ties) Observations(keys []tie.Key) map[tie.Key]tie.Observation {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	sights := make(map[tie.Key]tie.Sight)
+	observations := make(map[tie.Key]tie.Observation)
 	for _, key := range keys {
 		r, known := ts.records[key]
 		if !known {
 			continue
 		}
-		s := tie.Sight{Closed: r.closed}
+		s := tie.Observation{Closed: r.closed}
 		for cover, n := range r.open {
 			if n > 0 {
 				s.Open = tie.Cover(cover)
@@ -49,9 +49,9 @@ func (ts *Ties) Sights(keys []tie.Key) map[tie.Key]tie.Sight {
 		if r.closed != tie.None {
 			s.ClosedAgo, s.Grace = time.Since(r.closedAt), r.grace
 		}
-		sights[key] = s
+		observations[key] = s
 	}
-	return sights
+	return observations
 }
 
 // change edits the record of a key. The caller holds ts.mu.

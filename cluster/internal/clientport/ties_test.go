@@ -84,7 +84,7 @@ func TestOnlyAnOrderlyCloseOfADirectTieLeavesATrace(t *testing.T) {
 			socket, _ := transport.Find[*net.TCPConn](conn)
 			socket.Close()
 			nodetest.Must(t, nodetest.WaitUntil("the end of the session", func() bool { return s.clients() == 0 }))
-			if got := ties.Sights([]tie.Key{secret.Key()})[secret.Key()]; got.Open != tie.None || got.Closed != c.closed {
+			if got := ties.Observations([]tie.Key{secret.Key()})[secret.Key()]; got.Open != tie.None || got.Closed != c.closed {
 				t.Errorf("got %+v, want a close with the cover %d", got, c.closed)
 			}
 		})
@@ -98,8 +98,8 @@ func TestANodeForgetsOldClosesOfTies(t *testing.T) {
 		ties.note(key, tie.None, tie.Whole)
 		ties.noteEnd(key, tie.Whole, true, time.Second)
 	}
-	if len(ties.records) != maxClosed || len(ties.Sights([]tie.Key{{9}, {10}})) != 1 {
-		t.Errorf("the node remembers %d closes, and of these %v", len(ties.records), ties.Sights([]tie.Key{{9}, {10}}))
+	if len(ties.records) != maxClosed || len(ties.Observations([]tie.Key{{9}, {10}})) != 1 {
+		t.Errorf("the node remembers %d closes, and of these %v", len(ties.records), ties.Observations([]tie.Key{{9}, {10}}))
 	}
 }
 
@@ -136,7 +136,7 @@ func TestAWholeTieReplacesThoseOfEarlierRounds(t *testing.T) {
 	}
 	io.WriteString(renewed, "whole\n")
 	nodetest.Must(t, nodetest.WaitUntil("the end of the first tie", func() bool { return s.clients() == 3 }))
-	if got := ties.Sights([]tie.Key{secret.Key()})[secret.Key()]; got != (tie.Sight{Open: tie.Whole}) {
+	if got := ties.Observations([]tie.Key{secret.Key()})[secret.Key()]; got != (tie.Observation{Open: tie.Whole}) {
 		t.Errorf("got %+v, want an open tie and no close", got)
 	}
 }
@@ -151,7 +151,7 @@ func TestAChildlessTieReplacesEarlierOnesAtOnce(t *testing.T) {
 	socket, _ := transport.Find[*net.TCPConn](renewed)
 	socket.Close()
 	nodetest.Must(t, nodetest.WaitUntil("the end of both ties", func() bool { return s.clients() == 0 }))
-	if got := ties.Sights([]tie.Key{secret.Key()})[secret.Key()]; got.Open != tie.None || got.Closed != tie.Partial {
+	if got := ties.Observations([]tie.Key{secret.Key()})[secret.Key()]; got.Open != tie.None || got.Closed != tie.Partial {
 		t.Errorf("got %+v, want only the close of a partial tie", got)
 	}
 }

@@ -87,7 +87,7 @@ type Console struct {
 	node     Node
 	identify Identify
 
-	// control is nil on the leader's side of Draw. So a body uses page.sight and page.Rights.
+	// control is nil on the leader's side of Draw. So a body uses page.visibility and page.Rights.
 	control *access.Control
 
 	drawing chan struct{} // has an element for each running Draw
@@ -169,13 +169,13 @@ type page struct {
 	Body        any
 	Drawn       template.HTML // replaces Body: see Delegator
 
-	waiters []*party // the rows that need their reasons: see addReasons
-	params  url.Values
-	pools   map[string]api.Pool // see allPools
-	zone    *time.Location
-	state   *state
-	sight   access.Sight
-	table   schema.Table // only what Who may list; in no order: see part
+	waiters    []*party // the rows that need their reasons: see addReasons
+	params     url.Values
+	pools      map[string]api.Pool // see allPools
+	zone       *time.Location
+	state      *state
+	visibility access.Visibility
+	table      schema.Table // only what Who may list; in no order: see part
 }
 
 // newPage returns a page with the parameters of a request.
@@ -195,10 +195,10 @@ func newPage(kind, rawQuery string) (*page, error) {
 	return p, nil
 }
 
-// show gives the page as much of the state as p.sight allows.
+// show gives the page as much of the state as p.visibility allows.
 func (p *page) show(s *state) {
 	p.state, p.Status, p.HasTable, p.Notes = s, s.status, s.hasTable, slices.Concat(s.notes, p.Notes)
-	p.table = p.sight.Visible(s.table)
+	p.table = p.visibility.Visible(s.table)
 }
 
 // fillBody sets p.Body.
@@ -223,7 +223,7 @@ func (c *Console) serve(kind string) http.HandlerFunc {
 		}
 		p.Recording, p.zone, p.FromProgram = c.changes.running(), zoneOf(r), isFromProgram(r)
 		code := c.signIn(r, p)
-		p.sight, p.Rights = c.control.Sight(p.Who), c.control.Rights(p.Who)
+		p.visibility, p.Rights = c.control.Visibility(p.Who), c.control.Rights(p.Who)
 		p.Hides = c.control.HidesLocks() && !p.Who.IsAdmin()
 		p.show(s)
 		p.Verdict = c.withJobs(verdictOf(s.status), p)

@@ -97,7 +97,7 @@ func (c *Console) jobs(ctx context.Context, p *page, q history.JobQuery, pages i
 	defer cancel()
 	q.Stale = p.Status.LeaderID == ""
 	for range pages {
-		got, err := history.JobSource(c.node.Jobs).Visible(ctx, q, p.sight.Sees, p.Who.IsAdmin())
+		got, err := history.JobSource(c.node.Jobs).Visible(ctx, q, p.visibility.Sees, p.Who.IsAdmin())
 		if err != nil {
 			p.noteOnce("Cannot list the jobs: " + err.Error() + ".")
 			break
@@ -193,7 +193,7 @@ func (c *Console) openFailures(ctx context.Context, p *page) some[jobRow] {
 // troubledJobs returns the jobs of the banner that the viewer may see.
 func (p *page) troubledJobs() []api.Job {
 	return keep(p.state.trouble.Jobs, func(j api.Job) bool {
-		return j.NeedsAttention() && p.sight.Sees([]string{transport.FromUTF8(j.Lock)})
+		return j.NeedsAttention() && p.visibility.Sees([]string{transport.FromUTF8(j.Lock)})
 	})
 }
 
@@ -254,11 +254,11 @@ func (c *Console) job(ctx context.Context, p *page) any {
 	defer cancel()
 	b.Output, err = history.Source(c.node.History).Output(ctx,
 		history.Query{Lock: []byte(p.Query), JobPart: []byte(b.Part), Fence: schema.Fence(fence), Stale: p.Status.LeaderID == ""},
-		p.sight.Sees,
+		p.visibility.Sees,
 		func(r *history.Record) error {
 			run := r.Describe(p.Who.IsAdmin())
 			if b.Job != nil && r.MayMove() {
-				history.CopySequel(&run, b.Job.Job)
+				history.CopyContinuation(&run, b.Job.Job)
 			}
 			b.Run = p.run(p.Query, &run)
 			if !p.Who.ReadsOutputOf(r.UserName(), r.Proven) {

@@ -60,9 +60,9 @@ func (c *Console) serveOutcome(w http.ResponseWriter, r *http.Request) {
 		return
 	case err != nil:
 	case about.Get("of") == "break":
-		o, err = c.breakOutcome(ctx, c.control.Sight(who), name, id, about.Get("told"))
+		o, err = c.breakOutcome(ctx, c.control.Visibility(who), name, id, about.Get("told"))
 	case about.Get("of") == "forget":
-		o, err = c.forgetOutcome(ctx, c.control.Sight(who), name, about.Get("boot"))
+		o, err = c.forgetOutcome(ctx, c.control.Visibility(who), name, about.Get("boot"))
 	default:
 		o, err = c.thawOutcome(ctx, id)
 	}
@@ -79,11 +79,11 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 }
 
 // breakOutcome follows one hold. told is its host if the break waits for the end of the job, and otherwise empty.
-func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock string, fence uint64, told string) (outcome, error) {
-	if !sight.Sees([]string{lock}) {
+func (c *Console) breakOutcome(ctx context.Context, visibility access.Visibility, lock string, fence uint64, told string) (outcome, error) {
+	if !visibility.Sees([]string{lock}) {
 		return outcome{}, errors.New("a lock rule hides this name from you")
 	}
-	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Locks, Sight: sight, Lock: lock})
+	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Locks, Visibility: visibility, Lock: lock})
 	if err != nil {
 		return outcome{}, err
 	}
@@ -95,7 +95,7 @@ func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock str
 	if told != "" {
 		// The table does not record how a broken hold has ended. Only a second break, or a pause for failover, ends it before its job.
 		job = "its job has ended or is paused"
-		if c.isConnected(ctx, sight, told) {
+		if c.isConnected(ctx, visibility, told) {
 			job = "its job has ended"
 		}
 		job += ", unless somebody has forced the break"
@@ -103,15 +103,15 @@ func (c *Console) breakOutcome(ctx context.Context, sight access.Sight, lock str
 	switch {
 	case len(holds) > 0:
 		return outcomeOf(done, "The hold is over; %s. Another job holds %s.", job, name), nil
-	case sight != nil: // a job that also has a hidden lock may hold this one
+	case visibility != nil: // a job that also has a hidden lock may hold this one
 		return outcomeOf(done, "The hold is over; %s.", job), nil
 	}
 	return outcomeOf(done, "%s is free; %s.", name, job), nil
 }
 
 // isConnected reports whether a host is known to have a connected node.
-func (c *Console) isConnected(ctx context.Context, sight access.Sight, host string) bool {
-	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Sight: sight})
+func (c *Console) isConnected(ctx context.Context, visibility access.Visibility, host string) bool {
+	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Visibility: visibility})
 	return err == nil && slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.State == api.HostConnected })
 }
 
@@ -144,19 +144,19 @@ func stillHeld(name string, h api.Hold) outcome {
 	return outcomeOf(stuck, "%s is still held: end pid %d on %s, or press Break now.", name, h.PID, explain.Name(h.Host))
 }
 
-func (c *Console) forgetOutcome(ctx context.Context, sight access.Sight, host, boot string) (outcome, error) {
-	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Sight: sight})
+func (c *Console) forgetOutcome(ctx context.Context, visibility access.Visibility, host, boot string) (outcome, error) {
+	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Visibility: visibility})
 	if err != nil {
 		return outcome{}, err
 	}
 	name := shortName(host)
 	if !slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.Boot == boot && h.Holds > 0 }) {
-		if sight != nil {
+		if visibility != nil {
 			return outcomeOf(done, "The holds of %s that you may see have ended. Lock rules may hide others.", name), nil
 		}
 		return outcomeOf(done, "The holds of %s have ended.", name), nil
 	}
-	a, err = c.node.Inquire(ctx, question.Question{Topic: question.Locks, Sight: sight, Host: host})
+	a, err = c.node.Inquire(ctx, question.Question{Topic: question.Locks, Visibility: visibility, Host: host})
 	var locks []string
 	var left int64
 	for _, h := range keep(a.Locks.Holds, func(h api.Hold) bool { return h.Ending != nil }) {

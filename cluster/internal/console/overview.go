@@ -91,7 +91,7 @@ func (c *Console) overview(ctx context.Context, p *page) any {
 	pauses := view.Pauses(p.table)
 	b.Settle = span(pauses.SettleMS)
 	b.Pauses = paged(p, "pauses", keep(pauses.Pauses, func(v api.Pause) bool {
-		return v.Scope == api.ScopeHost || p.sight.Sees([]string{transport.FromUTF8(v.Name)})
+		return v.Scope == api.ScopeHost || p.visibility.Sees([]string{transport.FromUTF8(v.Name)})
 	}), maxRows, p.pause)
 	if p.Recording {
 		b.Charts = c.totals.charts(time.Now())

@@ -15,7 +15,7 @@ func (p *page) part(holds []*schema.Hold, waits []*schema.Wait) schema.Table {
 	if !p.HasTable {
 		return p.table
 	}
-	return p.sight.Visible(p.state.outline.Table(p.table.Now, holds, waits))
+	return p.visibility.Visible(p.state.outline.Table(p.table.Now, holds, waits))
 }
 
 // partOn returns the table of the claims that have one of the chosen locks.

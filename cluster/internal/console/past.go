@@ -21,7 +21,7 @@ const (
 	maxCached = 8
 )
 
-// extract is the result of a query, for all viewers with the same sight.
+// extract is the result of a query, for all viewers with the same visibility.
 type extract struct {
 	history.Page
 	records []history.Record
@@ -52,7 +52,7 @@ func (d period) bounds(now int64) (from, to int64) {
 // past returns the latest records of a period that the viewer may see.
 func (c *Console) past(ctx context.Context, p *page, q history.Query, back period) (x extract, ok bool) {
 	q.Limit, q.Stale = cmp.Or(q.Limit, maxRecords), p.Status.LeaderID == ""
-	x, err := c.extracts.get(ctx, c.node.History, q, back, p.sight)
+	x, err := c.extracts.get(ctx, c.node.History, q, back, p.visibility)
 	if err != nil {
 		p.noteOnce("Cannot read the history: " + err.Error() + ".")
 	}
@@ -61,8 +61,8 @@ func (c *Console) past(ctx context.Context, p *page, q history.Query, back perio
 }
 
 // get does not count hidden records towards the limit. Otherwise a link to a next page would tell that they match a text.
-func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back period, sight access.Sight) (x extract, err error) {
-	key, began := fmt.Sprintf("%v %v %#v", q, back, sight), time.Now()
+func (e *extracts) get(ctx context.Context, src history.Source, q history.Query, back period, visibility access.Visibility) (x extract, err error) {
+	key, began := fmt.Sprintf("%v %v %#v", q, back, visibility), time.Now()
 	e.mu.Lock()
 	cached := e.kept[key]
 	e.mu.Unlock()
@@ -76,7 +76,7 @@ func (e *extracts) get(ctx context.Context, src history.Source, q history.Query,
 	q.Until = back.until
 	size := 0
 	x.Page, err = src.Walk(ctx, q, func(r *history.Record) bool {
-		if !sight.Sees(r.Locks) {
+		if !visibility.Sees(r.Locks) {
 			return false
 		}
 		x.records = append(x.records, *r)

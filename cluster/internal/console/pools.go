@@ -56,7 +56,7 @@ func (c *Console) poolList(ctx context.Context, p *page) any {
 	pools := c.knownPools(ctx, p)
 	only, prefix := p.params.Get("pool"), p.params.Get("prefix")
 	chosen := func(name string) bool { return strings.HasPrefix(name, prefix) && (only == "" || only == name) }
-	names := keep(slices.Sorted(maps.Keys(pools)), func(name string) bool { return chosen(name) && p.sight.Sees([]string{name}) })
+	names := keep(slices.Sorted(maps.Keys(pools)), func(name string) bool { return chosen(name) && p.visibility.Sees([]string{name}) })
 	slices.SortStableFunc(names, func(a, b string) int { return busierFirst(pools[a], pools[b]) })
 	shown := first(names, maxPools).Rows
 	tiles, waiters := topTiles, topWaiters
@@ -244,7 +244,7 @@ func (c *Console) tile(p *page, card *poolCard, s slotRun) tile {
 		t.State = "closed"
 	case s.hold == nil:
 		t.State = "free"
-	case !p.sight.Sees(s.hold.Locks):
+	case !p.visibility.Sees(s.hold.Locks):
 		t.State = "hidden"
 	case s.hold.IsReservation():
 		t.State, t.Holder = "reserved", p.holder(s.hold)

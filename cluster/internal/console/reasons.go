@@ -33,7 +33,7 @@ func (c *Console) addReasons(ctx context.Context, p *page) {
 		if err != nil {
 			p.noteOnce("Cannot find out why the jobs wait: " + err.Error() + ".")
 		}
-	}, p.sight.Sees)
+	}, p.visibility.Sees)
 	for i, r := range p.waiters {
 		r.Note = explain.WaitReason(list[i])
 	}
@@ -42,7 +42,7 @@ func (c *Console) addReasons(ctx context.Context, p *page) {
 // queueReasons says which rules hold back the queue of a lock. Each sentence comes once, however many waiters it concerns.
 func (p *page) queueReasons(waits []*schema.Wait, why api.Why) []string {
 	why = onlyAbout(waits, why)
-	view.HideDeadlock(why, p.sight.Sees)
+	view.HideDeadlock(why, p.visibility.Sees)
 	asInRows := func(owner *string) {
 		raw := transport.FromUTF8(*owner)
 		w := waits[slices.IndexFunc(waits, func(w *schema.Wait) bool { return w.Request.Owner == raw })]

@@ -23,7 +23,7 @@ func (c *Console) stepLines(ctx context.Context, p *page, name string, holders [
 	if err != nil {
 		return []string{"the steps of these jobs are unknown, because the node has not answered"}
 	}
-	view.HideDeadlock(why, p.sight.Sees)
+	view.HideDeadlock(why, p.visibility.Sees)
 	for _, h := range why.Holders {
 		i := slices.IndexFunc(holders, func(row *party) bool { return uint64(row.Fence) == h.Fence })
 		if i < 0 {

@@ -59,13 +59,13 @@ func (c *Console) usage(ctx context.Context, p *page, locks []string, back time.
 	if len(locks) == 0 {
 		return nil
 	}
-	sight, stale := p.sight, p.Status.LeaderID == ""
-	key := fmt.Sprintf("%q %v %#v", locks, back, sight)
+	visibility, stale := p.visibility, p.Status.LeaderID == ""
+	key := fmt.Sprintf("%q %v %#v", locks, back, visibility)
 	return c.sums.get(ctx, key, func(ctx context.Context) map[string]sum {
 		all := make(map[string]sum)
 		for _, name := range locks {
 			q := history.Query{Lock: []byte(name), Since: time.Now().Add(-back).UnixMilli(), Stale: stale}
-			u, err := sinceItsStart(c.node.History).Usage(ctx, q, sight.Sees)
+			u, err := sinceItsStart(c.node.History).Usage(ctx, q, visibility.Sees)
 			all[name] = sum{&u, err}
 		}
 		return all

@@ -28,7 +28,7 @@ type Delegator interface {
 }
 
 // Visit is a viewer's request for a page, with the rights that the viewer has at the agent.
-// User, Sight and Rights are encoded with transport.ToUTF8.
+// User, Visibility and Rights are encoded with transport.ToUTF8.
 type Visit struct {
 	Kind, RawQuery string
 
@@ -39,7 +39,7 @@ type Visit struct {
 	Offset       int
 
 	Role, User string
-	Sight      access.Sight
+	Visibility access.Visibility `json:"Sight"`
 	Rights     access.Rights
 	Hides      bool // see page.Hides
 }
@@ -57,7 +57,7 @@ func (p *page) delegate(ctx context.Context, node Delegator) {
 	abbreviation, offset := time.Now().In(p.zone).Zone()
 	d, err := node.DrawOnLeader(ctx, Visit{
 		Kind: p.Kind, RawQuery: p.params.Encode(), Zone: p.zone.String(), Abbreviation: abbreviation, Offset: offset,
-		Role: p.Who.Role, User: transport.ToUTF8(p.Who.User), Sight: p.sight.Recoded(transport.ToUTF8), Hides: p.Hides,
+		Role: p.Who.Role, User: transport.ToUTF8(p.Who.User), Visibility: p.visibility.Recoded(transport.ToUTF8), Hides: p.Hides,
 		Rights: p.Rights.Recoded(transport.ToUTF8),
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func (p *page) delegate(ctx context.Context, node Delegator) {
 // Draw renders the body of a page for an agent.
 func (c *Console) Draw(ctx context.Context, v Visit) (Drawing, error) {
 	k, ok := kinds[v.Kind]
-	if !ok || !k.showsTable || len(v.Sight) > access.MaxRules || len(v.Rights.Unbreakable) > 2*access.MaxRules {
+	if !ok || !k.showsTable || len(v.Visibility) > access.MaxRules || len(v.Rights.Unbreakable) > 2*access.MaxRules {
 		return Drawing{}, errors.New("the leader does not know this page: upgrade the servers")
 	}
 	p, err := newPage(v.Kind, v.RawQuery)
@@ -92,7 +92,7 @@ func (c *Console) Draw(ctx context.Context, v Visit) (Drawing, error) {
 	}
 	p.zone = zoneNamed(v.Zone, time.FixedZone(v.Abbreviation, v.Offset))
 	p.Who = access.Caller{Role: v.Role, User: transport.FromUTF8(v.User)}
-	p.sight, p.Hides = v.Sight.Recoded(transport.FromUTF8), v.Hides
+	p.visibility, p.Hides = v.Visibility.Recoded(transport.FromUTF8), v.Hides
 	p.Rights = v.Rights.Recoded(transport.FromUTF8)
 	p.show(s)
 	c.fillBody(ctx, p)

@@ -79,7 +79,7 @@ func TestManyTiedHoldsTakeTurns(t *testing.T) {
 		a := schema.Acquire{Owner: "ann", Locks: []string{fmt.Sprint(i)}, Autounlock: true, Lease: 1e6, Process: schema.Process{Host: "desk", PID: 7}}
 		s.table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: a}}})
 	}
-	s.tie = TieReport{Sight: tie.Sight{Open: tie.Whole}}
+	s.tie = TieReport{Observation: tie.Observation{Open: tie.Whole}}
 	s.play("wait 1s")
 	first := len(s.leader.ties.gone)
 	s.play("wait 3s")

@@ -31,7 +31,7 @@ var lifeSources = map[string]func(*scene){
 	"a partial tie":                   func(s *scene) { s.openTie(tie.Partial) },
 }
 
-func (s *scene) openTie(c tie.Cover) { s.voices["w1-1"], s.tie.Sight.Open = hosts.VoiceTie, c }
+func (s *scene) openTie(c tie.Cover) { s.voices["w1-1"], s.tie.Observation.Open = hosts.VoiceTie, c }
 
 // silenceJudges end a hold because its host is silent.
 var silenceJudges = map[string]func(*scene){
@@ -46,7 +46,7 @@ var deathJudges = map[string]func(*scene){
 	"a pidfd":              func(s *scene) { s.reportDeath(true) },
 	"a later boot":         func(s *scene) { s.play("wait 10s\nconnect w1/2\nwait 30s") }, // it may be a clone
 	"the close of a tie": func(s *scene) {
-		s.tie.Sight.Closed, s.tie.Sight.Grace = tie.Whole, RoundEvery
+		s.tie.Observation.Closed, s.tie.Observation.Grace = tie.Whole, RoundEvery
 		s.play("wait 30s")
 	},
 }
@@ -116,18 +116,18 @@ func TestOnlyANodeOrARebootEndsAHoldWithPendingWrites(t *testing.T) {
 
 func TestAReportedDeathFreesNothingWhileAChildMayLive(t *testing.T) {
 	for name, c := range map[string]struct {
-		sights []tie.Sight // one after the other, without the holder's connection
-		freed  bool
+		observations []tie.Observation // one after the other, without the holder's connection
+		freed        bool
 	}{
-		"no ties":                     {[]tie.Sight{{}}, true},
-		"all processes have ended":    {[]tie.Sight{{Open: tie.Whole}, {Closed: tie.Whole, Grace: sleepFor}}, true},
-		"a child lacks the ties":      {[]tie.Sight{{Closed: tie.Partial}}, false},
-		"a child has lost its ties":   {[]tie.Sight{{Open: tie.Whole}, {}}, false},
-		"a child has one of its ties": {[]tie.Sight{{Open: tie.Whole, Closed: tie.Whole}}, false},
+		"no ties":                     {[]tie.Observation{{}}, true},
+		"all processes have ended":    {[]tie.Observation{{Open: tie.Whole}, {Closed: tie.Whole, Grace: sleepFor}}, true},
+		"a child lacks the ties":      {[]tie.Observation{{Closed: tie.Partial}}, false},
+		"a child has lost its ties":   {[]tie.Observation{{Open: tie.Whole}, {}}, false},
+		"a child has one of its ties": {[]tie.Observation{{Open: tie.Whole, Closed: tie.Whole}}, false},
 	} {
 		s := pairScene(t)
-		for _, sight := range c.sights {
-			s.tie.Sight = sight
+		for _, observation := range c.observations {
+			s.tie.Observation = observation
 			s.play("wait 10s\nelect\nwait 1s")
 		}
 		s.reportDeath(false)

@@ -177,7 +177,7 @@ func TestRunsOfAHeldLockHaveTheFailuresOfLibrariesAndWhatFollowed(t *testing.T) 
 			s.finish(a, status)
 		}
 		why := api.Why{Lock: "db", Holders: []api.Holder{{Hold: api.Hold{Job: "export"}}}}
-		v := Sequels{Source: s.indexReader().Jobs}
+		v := Continuations{Source: s.indexReader().Jobs}
 		v.Correct(t.Context(), &why)
 		var got []string
 		for _, r := range why.Runs {

@@ -9,14 +9,14 @@ import (
 )
 
 func TestTiesShowWhatKeepsAHold(t *testing.T) {
-	open := evidence.TieReport{Sight: tie.Sight{Open: tie.Whole}, Holder: tie.Holder{Connected: true}}
+	open := evidence.TieReport{Observation: tie.Observation{Open: tie.Whole}, Holder: tie.Holder{Connected: true}}
 	scene(t, "a child", func(s *site) {
 		s.ties = map[schema.Fence]evidence.TieReport{1: open}
 		s.take("a", "desk", "1")
 		s.pass(10)
 		s.want("a")
 		for _, connected := range []bool{false, true} {
-			s.ties = map[schema.Fence]evidence.TieReport{1: {Sight: open.Sight, Holder: tie.Holder{Connected: connected}}}
+			s.ties = map[schema.Fence]evidence.TieReport{1: {Observation: open.Observation, Holder: tie.Holder{Connected: connected}}}
 			s.pass(10)
 			if got := s.m.Hold(1).KeptForChild(); got == connected {
 				s.Errorf("with a connection: %v, the hold is kept for a child: %v", connected, got)
@@ -27,16 +27,16 @@ func TestTiesShowWhatKeepsAHold(t *testing.T) {
 }
 
 func TestTheEndOfADeputyOnlyStrands(t *testing.T) {
-	closed := tie.Sight{Closed: tie.Partial}
+	closed := tie.Observation{Closed: tie.Partial}
 	for name, c := range map[string]struct {
 		report   evidence.TieReport
 		work     string
 		stranded bool
 	}{
-		"all are killed":       {evidence.TieReport{Sight: closed}, "container", true},
-		"no work is left":      {evidence.TieReport{Sight: closed}, "", false},
-		"the holder lives":     {evidence.TieReport{Sight: closed, Holder: tie.Holder{Connected: true}}, "container", false},
-		"the host is cut off":  {evidence.TieReport{Sight: tie.Sight{Open: tie.Partial}}, "container", false},
+		"all are killed":       {evidence.TieReport{Observation: closed}, "container", true},
+		"no work is left":      {evidence.TieReport{Observation: closed}, "", false},
+		"the holder lives":     {evidence.TieReport{Observation: closed, Holder: tie.Holder{Connected: true}}, "container", false},
+		"the host is cut off":  {evidence.TieReport{Observation: tie.Observation{Open: tie.Partial}}, "container", false},
 		"the ties were broken": {evidence.TieReport{}, "container", false},
 	} {
 		scene(t, name, func(s *site) {

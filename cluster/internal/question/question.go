@@ -4,7 +4,7 @@
 // Each answer is that of package view for the whole table, but comes from a part of it. The table's indexes give
 // the part for a lock or a host. Other parts take a scan, which runs on a snapshot, so that it delays no grant.
 //
-// Lock rules belong to the node that the caller has asked. That node puts their effect into [Question.Sight], and
+// Lock rules belong to the node that the caller has asked. That node puts their effect into [Question.Visibility], and
 // the answer neither lists nor counts a hidden claim.
 package question
 
@@ -44,9 +44,9 @@ const (
 
 // Question asks for a part of the table, or for sums. Its strings may have any bytes.
 type Question struct {
-	Topic Topic
-	Sight access.Sight `json:",omitempty"`
-	Stale bool         `json:",omitempty"` // the server's own copy will do
+	Topic      Topic
+	Visibility access.Visibility `json:"Sight,omitempty"`
+	Stale      bool              `json:",omitempty"` // the server's own copy will do
 
 	Lock, Prefix, Host, User string `json:",omitempty"`
 
@@ -83,7 +83,7 @@ type Answer struct {
 // own, which follows a scan of a snapshot. read calls its argument with the table.
 func (a Answer) WithDelays(q Question, read func(func(*fsm.View))) Answer {
 	if q.Topic == Locks {
-		view.AddDelays(a.Locks.Waiters, read, q.Sight.Sees)
+		view.AddDelays(a.Locks.Waiters, read, q.Visibility.Sees)
 	}
 	return a
 }
@@ -99,7 +99,7 @@ func Decode(b []byte) (q Question, err error) {
 		return Question{}, err
 	case topics[q.Topic] == nil, q.Topic == Unsorted:
 		return Question{}, errors.New("the topic of the question is unknown: upgrade the servers")
-	case len(q.Sight) > access.MaxRules || len(q.Names) > schema.MaxLocks || len(q.Slots) > schema.MaxTake:
+	case len(q.Visibility) > access.MaxRules || len(q.Names) > schema.MaxLocks || len(q.Slots) > schema.MaxTake:
 		return Question{}, errors.New("the question has too many lock rules, names or slots")
 	}
 	q.remote = true
@@ -128,7 +128,7 @@ func (q Question) recoded(f coding) Question {
 	f.apply(&q.Lock, &q.Prefix, &q.Host, &q.User, &q.Task.Lock, &q.Task.Owner)
 	f.pause(&q.Pause)
 	q.Names = f.list(q.Names)
-	q.Sight = q.Sight.Recoded(f)
+	q.Visibility = q.Visibility.Recoded(f)
 	return q
 }
 

@@ -117,7 +117,7 @@ func questions() []Question {
 
 // fromWholeTable answers a question in the simplest way.
 func fromWholeTable(t schema.Table, q Question) (a Answer) {
-	t = q.Sight.Visible(t)
+	t = q.Visibility.Visible(t)
 	isOther := func(host, owner string) bool {
 		return q.Host != "" && !schema.MeansHost(q.Host, host) || q.User != "" && !strings.HasSuffix(transport.FromUTF8(owner), q.User)
 	}
@@ -187,7 +187,7 @@ func remotely(t *testing.T, m *table, q Question) Answer {
 // asJSON spells the replacement character in one way. The API has it for the invalid bytes of a path.
 func asJSON(a Answer) string { return strings.ReplaceAll(string(a.Encode()), `\ufffd`, "\ufffd") }
 
-var sights = []access.Sight{nil, {{Prefix: "b/open/"}, {Prefix: "a/caf\xe9-2", Hides: true}, {Prefix: "b/", Hides: true}}}
+var visibilitys = []access.Visibility{nil, {{Prefix: "b/open/"}, {Prefix: "a/caf\xe9-2", Hides: true}, {Prefix: "b/", Hides: true}}}
 
 func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 	answered := make(map[Topic]bool)
@@ -196,7 +196,7 @@ func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 		whole := m.Snapshot().Table(now)
 		answered[Unsorted] = checkUnsorted(t, m, whole)
 		for _, q := range questions() {
-			for _, q.Sight = range sights {
+			for _, q.Visibility = range visibilitys {
 				want := fromWholeTable(whole, q)
 				answered[q.Topic] = answered[q.Topic] || len(want.Encode()) > 40
 				for way, got := range map[string]Answer{"own": Read(&m.Machine.View, now, q).Answer(), "remote": remotely(t, m, q)} {
@@ -220,10 +220,10 @@ func TestAnswersEqualThoseOfTheWholeTable(t *testing.T) {
 
 // checkUnsorted checks the topic whose answer never leaves the server.
 func checkUnsorted(t *testing.T, m *table, whole schema.Table) (found bool) {
-	for _, sight := range sights {
-		q := Question{Topic: Unsorted, Sight: sight}
+	for _, visibility := range visibilitys {
+		q := Question{Topic: Unsorted, Visibility: visibility}
 		a := Read(&m.Machine.View, now, q).Answer()
-		got, want := a.Outline.Table(now, a.Table.Holds, a.Table.Waits), sight.Visible(whole)
+		got, want := a.Outline.Table(now, a.Table.Holds, a.Table.Waits), visibility.Visible(whole)
 		if !slices.Equal(got.Holds, want.Holds) || !slices.Equal(got.Waits, want.Waits) {
 			t.Errorf("%s has other claims than the whole table", q.Encode())
 		}
@@ -254,11 +254,11 @@ func TestQuestionsOfALockOrAHostReadNoOtherClaims(t *testing.T) {
 			}
 		}
 	}
-	check(Question{Topic: Locks, Lock: "a/caf\xe9-1"}, Question{Topic: Locks, Lock: "a/pool-0", Sight: sights[1]}, Question{Topic: Hosts},
+	check(Question{Topic: Locks, Lock: "a/caf\xe9-1"}, Question{Topic: Locks, Lock: "a/pool-0", Visibility: visibilitys[1]}, Question{Topic: Hosts},
 		Question{Topic: Stops}, Question{Topic: Pools, Lock: "a/pool-0"}, Question{Topic: PoolUsers, Lock: "a/pool-0"},
 		Question{Topic: Waiters, Names: []string{"a/pool-0"}}, Question{Topic: Drained, Pause: schema.Paused{Pause: pauses[2]}})
 	m.do(1, schema.Unpause{Scope: schema.ScopePrefix, Name: "b/"})
-	check(Question{Topic: Pauses}, Question{Topic: Locks, Host: "h1"}, Question{Topic: Locks, Host: "h1", Sight: sights[1]})
+	check(Question{Topic: Pauses}, Question{Topic: Locks, Host: "h1"}, Question{Topic: Locks, Host: "h1", Visibility: visibilitys[1]})
 }
 
 func TestOnlyAListOfMuchOfTheTableIsLeftToTheAgent(t *testing.T) {
@@ -280,7 +280,7 @@ func TestOnlyAListOfMuchOfTheTableIsLeftToTheAgent(t *testing.T) {
 func TestListsOfAQuestionAreBounded(t *testing.T) {
 	for extra := range 2 {
 		for list, q := range map[string]Question{
-			"rules": {Topic: Locks, Sight: make(access.Sight, access.MaxRules+extra)},
+			"rules": {Topic: Locks, Visibility: make(access.Visibility, access.MaxRules+extra)},
 			"names": {Topic: Waiters, Names: make([]string, schema.MaxLocks+extra)},
 			"slots": {Topic: Effect, Slots: make([]uint32, schema.MaxTake+extra)},
 		} {

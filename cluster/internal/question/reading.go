@@ -21,7 +21,7 @@ type Reading struct {
 	m       *fsm.View // nil after Read has returned
 	now     schema.Millis
 	outline *fsm.Outline
-	table   schema.Table // without claims, and with only what q.Sight allows
+	table   schema.Table // without claims, and with only what q.Visibility allows
 	all     *fsm.Claims  // nil unless a part takes a scan
 	total   int          // of the table's claims
 	taken   int          // the claims that came from indexes
@@ -32,7 +32,7 @@ type Reading struct {
 func Read(m *fsm.View, now schema.Millis, q Question) *Reading {
 	counts := m.Counts()
 	r := &Reading{q: q, m: m, now: max(now, m.Now()), outline: m.Outline(), total: counts.Holds + counts.Waits}
-	r.table = q.Sight.Visible(r.outline.Table(r.now, nil, nil))
+	r.table = q.Visibility.Visible(r.outline.Table(r.now, nil, nil))
 	r.answer = topics[q.Topic](r)
 	r.m = nil
 	return r
@@ -98,7 +98,7 @@ func (r *Reading) find(p part) (c claims) {
 	} else {
 		c = r.lookUp(p)
 	}
-	lacks := func(c claim) bool { return !p.has(c) || !r.q.Sight.Sees(c.locks()) }
+	lacks := func(c claim) bool { return !p.has(c) || !r.q.Visibility.Sees(c.locks()) }
 	c.holds = slices.DeleteFunc(c.holds, func(h *schema.Hold) bool { return lacks(claim{hold: h}) })
 	c.waits = slices.DeleteFunc(c.waits, func(w *schema.Wait) bool { return lacks(claim{wait: &w.Request}) })
 	return c

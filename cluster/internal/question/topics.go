@@ -30,7 +30,7 @@ func (r *Reading) list(p part) func() Answer {
 		switch {
 		case r.q.remote && c.len() > min(max(few, r.total/4), maxList): // a snapshot needs a quarter of the bytes for a claim
 			return func() Answer { return Answer{AskForTable: true} }
-		case !p.scan && c.len() <= few && r.q.Sight == nil: // the machine's counts include hidden claims
+		case !p.scan && c.len() <= few && r.q.Visibility == nil: // the machine's counts include hidden claims
 			l := view.OfClaims(r.m, r.now, c.holds, c.waits)
 			return func() Answer { return r.listed(l, r.sorted(c).Waits) }
 		}
@@ -194,7 +194,7 @@ func (r *Reading) queues() func() Answer {
 }
 
 func (r *Reading) hosts() func() Answer {
-	if r.q.Sight != nil { // the machine's tallies include hidden claims
+	if r.q.Visibility != nil { // the machine's tallies include hidden claims
 		table := r.sums(part{has: everyClaim, scan: true})
 		return func() Answer {
 			t := table()

@@ -49,7 +49,7 @@ func (l *Book) Get(id schema.OrderID) *schema.Order {
 }
 
 // Open starts an order, unless its nonce is known. Then it returns the earlier order.
-func (k *Clerk) Open(ask schema.Ask, c schema.OrderOpen) schema.Result {
+func (k *Txn) Open(ask schema.Ask, c schema.OrderOpen) schema.Result {
 	for _, list := range [...][]*schema.Order{k.orders.Open, k.orders.Closed} {
 		for _, o := range list {
 			if o.Nonce == c.Nonce {
@@ -93,7 +93,7 @@ func (k *Clerk) Open(ask schema.Ask, c schema.OrderOpen) schema.Result {
 // partsFor returns a part for each node that c names, or the reason to refuse c. A restarted node
 // may be in the table twice under one name. Only its latest incarnation gets a part, even if c has
 // AllNodes. That incarnation must be connected.
-func (k *Clerk) partsFor(c schema.OrderOpen) (parts []*schema.OrderPart, reason string) {
+func (k *Txn) partsFor(c schema.OrderOpen) (parts []*schema.OrderPart, reason string) {
 	nodes := k.table.Nodes()
 	latest := make(map[string]schema.Node, len(nodes))
 	for _, n := range nodes {
@@ -127,11 +127,11 @@ func (k *Clerk) partsFor(c schema.OrderOpen) (parts []*schema.OrderPart, reason 
 	return parts, ""
 }
 
-func (k *Clerk) emit(kind schema.EventKind, o *schema.Order) {
+func (k *Txn) emit(kind schema.EventKind, o *schema.Order) {
 	k.table.Emit(schema.Event{Kind: kind, Order: o, By: o.By, At: k.now})
 }
 
-// Table is what a clerk needs of the lock table.
+// Table is what a transaction needs of the lock table.
 type Table interface {
 	// Nodes returns the open incarnations, the lowest first.
 	Nodes() []schema.Node
@@ -141,14 +141,14 @@ type Table interface {
 	Emit(schema.Event)
 }
 
-// An Clerk changes the orders. It is valid for one command.
-type Clerk struct {
+// A Txn changes the orders. It is valid for one command.
+type Txn struct {
 	now    schema.Millis
 	orders *Book
 	table  Table
 }
 
-// At returns a clerk for the command that the table is applying.
-func (l *Book) At(now schema.Millis, table Table) *Clerk {
-	return &Clerk{now, l, table}
+// At returns a transaction for the command that the table is applying.
+func (l *Book) At(now schema.Millis, table Table) *Txn {
+	return &Txn{now, l, table}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Check verifies the invariants I14 to I17. A recovered table has skipped some ids.
-func (k *Clerk) Check(isRecovered bool) error {
+func (k *Txn) Check(isRecovered bool) error {
 	l := k.orders
 	if len(l.Open) > schema.MaxOpenOrders || len(l.Closed) > schema.MaxClosed {
 		return fmt.Errorf("I14: %d orders are open, and %d closed ones remembered", len(l.Open), len(l.Closed))
@@ -64,7 +64,7 @@ func (list nodeList) find(n schema.Incarnation) *schema.Node {
 	return &list[i]
 }
 
-func (k *Clerk) checkOrder(o *schema.Order, nodes nodeList) error {
+func (k *Txn) checkOrder(o *schema.Order, nodes nodeList) error {
 	c := schema.OrderOpen{Nonce: o.Nonce, By: o.By, Action: o.Action, Spec: o.Spec, AllNodes: true, Timeout: o.Timeout, Within: o.Within, Fence: o.Fence, ReleaseLock: o.ReleaseLock}
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("I14: order %d: %w", o.ID, err)

@@ -1,7 +1,7 @@
 // Package orders is the part of the lock table that lets several nodes act together, or not at all. Like the whole
 // table, it is a pure function of the log.
 //
-// A [Book] has the open orders and the latest closed ones. A [Clerk] applies the rules for one command, and reaches the
+// A [Book] has the open orders and the latest closed ones. A [Txn] applies the rules for one command, and reaches the
 // holds and the nodes only through [Table]. An order may end its hold, and that ends the hold's other orders. These calls are
 // direct, because a list of later effects would change the order of events.
 //

@@ -11,7 +11,7 @@ import (
 // edit replaces an open order with a copy, and returns the copy. Orders are immutable once
 // they are published, so the caller may change the copy only until an event or a snapshot refers to
 // it.
-func (k *Clerk) edit(o *schema.Order) *schema.Order {
+func (k *Txn) edit(o *schema.Order) *schema.Order {
 	updated := *o
 	updated.Parts = slices.Clone(o.Parts)
 	k.orders.Open[slices.Index(k.orders.Open, o)] = &updated
@@ -20,7 +20,7 @@ func (k *Clerk) edit(o *schema.Order) *schema.Order {
 
 // Report applies a node's report. A report changes nothing if it is repeated, if it
 // arrives after a later one, or if its order is closed.
-func (k *Clerk) Report(c schema.OrderReport) (changed bool) {
+func (k *Txn) Report(c schema.OrderReport) (changed bool) {
 	o := k.orders.find(c.Order)
 	if o == nil {
 		return false
@@ -44,7 +44,7 @@ func (k *Clerk) Report(c schema.OrderReport) (changed bool) {
 }
 
 // advance updates the state of an order after the state of its part p has changed.
-func (k *Clerk) advance(o *schema.Order, p *schema.OrderPart) {
+func (k *Txn) advance(o *schema.Order, p *schema.OrderPart) {
 	switch {
 	case o.IsOver():
 		k.closeIfDone(o)
@@ -88,7 +88,7 @@ func reasonOf(c schema.ThawCause) (schema.OrderReason, string) {
 }
 
 // End ends an order for a user. It also reports whether the order was still open.
-func (k *Clerk) End(c schema.OrderEnd) (_ schema.Result, wasOpen bool) {
+func (k *Txn) End(c schema.OrderEnd) (_ schema.Result, wasOpen bool) {
 	o := k.orders.find(c.Order)
 	switch {
 	case o != nil:
@@ -101,7 +101,7 @@ func (k *Clerk) End(c schema.OrderEnd) (_ schema.Result, wasOpen bool) {
 
 // end ends an order, so that its nodes thaw. If the order has already ended, it keeps its
 // first reason. o must be a copy made by edit.
-func (k *Clerk) end(o *schema.Order, reason schema.OrderReason, who, text string) {
+func (k *Txn) end(o *schema.Order, reason schema.OrderReason, who, text string) {
 	if !o.IsOver() {
 		o.State, o.Ended, o.Reason, o.Who, o.Text = schema.OrderThawing, k.now, reason, who, text
 		k.orders.Ended[reason]++
@@ -112,7 +112,7 @@ func (k *Clerk) end(o *schema.Order, reason schema.OrderReason, who, text string
 
 // closeIfDone closes an ended order if every node has thawed or failed, so that nothing is
 // frozen any more.
-func (k *Clerk) closeIfDone(o *schema.Order) {
+func (k *Txn) closeIfDone(o *schema.Order) {
 	if !allPartsAre(o, schema.PartFailed, schema.PartThawed) {
 		return
 	}
@@ -144,7 +144,7 @@ func (l *Book) remember(o *schema.Order) {
 
 // each calls f(o) for each open order o where concerns(o) is true, lowest id first.
 // f may end other orders.
-func (k *Clerk) each(concerns func(*schema.Order) bool, f func(*schema.Order)) {
+func (k *Txn) each(concerns func(*schema.Order) bool, f func(*schema.Order)) {
 	if !slices.ContainsFunc(k.orders.Open, concerns) {
 		return // nearly always
 	}
@@ -156,7 +156,7 @@ func (k *Clerk) each(concerns func(*schema.Order) bool, f func(*schema.Order)) {
 }
 
 // Expire ends the orders whose deadline has come, sorted by id.
-func (k *Clerk) Expire() {
+func (k *Txn) Expire() {
 	due := func(o *schema.Order) bool {
 		at, ok := o.Deadline()
 		return ok && at <= k.now
@@ -200,14 +200,14 @@ func MissingParts(o *schema.Order, state schema.PartState, what string, within s
 }
 
 // HoldEnded ends the orders that belong to a hold that has ended.
-func (k *Clerk) HoldEnded(f schema.Fence) {
+func (k *Txn) HoldEnded(f schema.Fence) {
 	under := func(o *schema.Order) bool { return o.Fence == f && !o.IsOver() }
 	k.each(under, func(o *schema.Order) { k.end(k.edit(o), schema.OrderLock, "", "") })
 }
 
 // NodeLost ends the orders that need a node which is disconnected, or has gone. A disconnected node
 // may still be frozen, so its part stays open until the node reports the thaw or is gone.
-func (k *Clerk) NodeLost(n schema.Node, reason schema.OrderReason) {
+func (k *Txn) NodeLost(n schema.Node, reason schema.OrderReason) {
 	gone := reason == schema.OrderNodeGone
 	needs := func(o *schema.Order) bool {
 		p := o.Part(n.Incarnation)
@@ -233,7 +233,7 @@ func (k *Clerk) NodeLost(n schema.Node, reason schema.OrderReason) {
 
 // NameLost ends the orders that need a node with this name. The node was removed, or a new
 // incarnation has joined with its name.
-func (k *Clerk) NameLost(name string, reason schema.OrderReason) {
+func (k *Txn) NameLost(name string, reason schema.OrderReason) {
 	needs := func(o *schema.Order) bool {
 		return !o.IsOver() && slices.ContainsFunc(o.Parts, func(p *schema.OrderPart) bool { return p.Name == name })
 	}

@@ -14,7 +14,7 @@ import (
 func exitSucceeded(e schema.Exit) bool { return e == schema.ExitSuccess || e.Accepted() }
 
 // Covers reports whether a run is recent enough to skip a request: see the package comment.
-func (k *Clerk) Covers(run *schema.Start, asked schema.Moment, window schema.Millis) bool {
+func (k *Txn) Covers(run *schema.Start, asked schema.Moment, window schema.Millis) bool {
 	if k.Format >= schema.FormatQueues {
 		return run.Covers(asked, window)
 	}
@@ -84,25 +84,25 @@ func New() Book { return Book{byName: make(map[string]*History)} }
 // A Noted function is called as soon as a lock's history has a new or changed run. It may read the book.
 type Noted func(lock string, run *schema.Run)
 
-// Table is what a clerk asks the lock table. The calls change nothing.
+// Table is what a transaction asks the lock table. The calls change nothing.
 type Table interface {
 	// IsInUse reports whether a lock has a holder or a waiter.
 	IsInUse(lock string) bool
-	// OnceClaims returns the first holder of a lock, or nil, and its waiters with Once. The clerk keeps none of them.
+	// OnceClaims returns the first holder of a lock, or nil, and its waiters with Once. The transaction keeps none of them.
 	OnceClaims(lock string) (*schema.Hold, []*schema.Wait)
 }
 
-// A Clerk applies the rules of runs and schedules to a book. It is valid for one command, or one query.
-type Clerk struct {
+// A Txn applies the rules of runs and schedules to a book. It is valid for one command, or one query.
+type Txn struct {
 	jobs.Time
 	histories *Book
 	results   *jobs.Book
 	table     Table
 }
 
-// At returns a clerk. It only reads the results, in which a job's runs without Once may serve its schedule.
-func (hs *Book) At(now jobs.Time, results *jobs.Book, table Table) *Clerk {
-	return &Clerk{now, hs, results, table}
+// At returns a transaction. It only reads the results, in which a job's runs without Once may serve its schedule.
+func (hs *Book) At(now jobs.Time, results *jobs.Book, table Table) *Txn {
+	return &Txn{now, hs, results, table}
 }
 
 // get returns a copy of a lock's history, which may be empty.
@@ -144,7 +144,7 @@ func (hs *Book) Trim(format uint64) {
 	slices.SortFunc(list, func(a, b *History) int {
 		return cmp.Or(cmp.Compare(a.Runs[len(a.Runs)-1].Fence, b.Runs[len(b.Runs)-1].Fence), cmp.Compare(a.Lock, b.Lock))
 	})
-	if format >= schema.FormatSequels {
+	if format >= schema.FormatContinuations {
 		isOpen := func(h *History) bool { return slices.ContainsFunc(h.Runs, (*schema.Run).Unfinished) }
 		open := slices.DeleteFunc(slices.Clone(list), func(h *History) bool { return !isOpen(h) })
 		list = append(slices.DeleteFunc(list, isOpen), open...)
@@ -164,14 +164,14 @@ func (h *History) closedFor(span schema.Millis, now schema.Moment) bool {
 }
 
 // mayForget reports whether a schedule may make room for a new one.
-func (k *Clerk) mayForget(h *History, now schema.Moment) bool {
+func (k *Txn) mayForget(h *History, now schema.Moment) bool {
 	idle := !k.table.IsInUse(h.Lock) && h.closedFor(0, now)
 	return idle && (!h.established || h.closedFor(schema.KeepEstablished, now))
 }
 
 // establish gives the free places for established schedules to those with the most runs, and among
 // these to the oldest. It also updates all, which lists all histories.
-func (k *Clerk) establish(all []*History) {
+func (k *Txn) establish(all []*History) {
 	if k.Format < schema.FormatQueues {
 		return
 	}
@@ -205,13 +205,13 @@ func (k *Clerk) establish(all []*History) {
 }
 
 // MaySkip reports whether the run of a hold and a request may be the same job.
-func (k *Clerk) MaySkip(h *schema.Hold, a *schema.Acquire) bool {
+func (k *Txn) MaySkip(h *schema.Hold, a *schema.Acquire) bool {
 	return mayBeSameJob(k.onceNameOfHold(h), k.onceNameOfRequest(a))
 }
 
 // Skips reports whether an ended run ends a request with Once, whose client began to ask at the given moment.
 // If so, it also returns the answer. That is a refusal if only runs of other jobs are in the window.
-func (k *Clerk) Skips(a *schema.Acquire, asked schema.Moment) (answer schema.Result, skip bool) {
+func (k *Txn) Skips(a *schema.Acquire, asked schema.Moment) (answer schema.Result, skip bool) {
 	h := k.histories.get(a.Locks[0])
 	run := k.runFor(&h, a)
 	if run != nil && !k.isOfJob(run, a) {
@@ -233,7 +233,7 @@ func (k *Clerk) Skips(a *schema.Acquire, asked schema.Moment) (answer schema.Res
 }
 
 // Record adds the run of an ended hold to the histories of some of its locks, and returns it. The caller must call trim.
-func (k *Clerk) Record(h *schema.Hold, start schema.Start, locks []string, cause schema.Cause, by string, exit schema.Exit, tell Noted) *schema.Run {
+func (k *Txn) Record(h *schema.Hold, start schema.Start, locks []string, cause schema.Cause, by string, exit schema.Exit, tell Noted) *schema.Run {
 	run := &schema.Run{Start: start, Fence: h.Fence, Owner: h.Owner, ID: h.ID, Host: h.Process.Host, Took: start.At.Until(k.Ago(0)), Cause: cause, Exit: exit}
 	if k.Format >= schema.FormatQueues {
 		run.By = by
@@ -241,7 +241,7 @@ func (k *Clerk) Record(h *schema.Hold, start schema.Start, locks []string, cause
 	if k.Format >= schema.FormatResults {
 		run.User, run.Job = h.Details().User, h.Details().Job
 	}
-	run.Begun = k.Format >= schema.FormatSequels && h.Details().CheckpointTurn != 0
+	run.Begun = k.Format >= schema.FormatContinuations && h.Details().CheckpointTurn != 0
 	if k.Format >= schema.FormatPrecedence {
 		run.Checkpoint = h.Details().Checkpoint
 	}
@@ -271,7 +271,7 @@ func (k *Clerk) Record(h *schema.Hold, start schema.Start, locks []string, cause
 // RecordLate adds the exit status to a run whose hold has ended before the release came. This
 // happens often: the node reports that the command's process has ended before lockersh sends the
 // release. A run has no job name, so isJudged says that the results have taken an exit without a status.
-func (k *Clerk) RecordLate(c schema.Release, isJudged bool, tell Noted) {
+func (k *Txn) RecordLate(c schema.Release, isJudged bool, tell Noted) {
 	if _, known := c.Exit.Status(); !known && !isJudged {
 		return
 	}
@@ -287,7 +287,7 @@ func (k *Clerk) RecordLate(c schema.Release, isJudged bool, tell Noted) {
 }
 
 // replaceRun stores a changed copy of a run. Later runs may have pushed the run out of the list.
-func (k *Clerk) replaceRun(hist History, run *schema.Run, tell Noted) {
+func (k *Txn) replaceRun(hist History, run *schema.Run, tell Noted) {
 	i := slices.IndexFunc(hist.Runs, func(r *schema.Run) bool { return r.Fence == run.Fence })
 	if i >= 0 {
 		hist.Runs = slices.Clone(hist.Runs)
@@ -297,7 +297,7 @@ func (k *Clerk) replaceRun(hist History, run *schema.Run, tell Noted) {
 }
 
 // noteRun stores hist after run was added to it or changed. It updates last and good, and tells the table.
-func (k *Clerk) noteRun(hist History, run *schema.Run, tell Noted) {
+func (k *Txn) noteRun(hist History, run *schema.Run, tell Noted) {
 	if run.Once {
 		k.noteOnce(&hist, run)
 	}
@@ -306,7 +306,7 @@ func (k *Clerk) noteRun(hist History, run *schema.Run, tell Noted) {
 }
 
 // Check verifies the invariant I21 of the histories by themselves. fence is the last one that was given out.
-func (k *Clerk) Check(fence schema.Fence) error {
+func (k *Txn) Check(fence schema.Fence) error {
 	hs, schedules, established := k.histories, 0, 0
 	for _, h := range hs.All() {
 		schedules += int(h.Weight())

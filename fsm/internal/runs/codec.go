@@ -32,7 +32,7 @@ func (s encoder) appendRun(b []byte, run *schema.Run) []byte {
 	if s.format >= schema.FormatResults {
 		b = wire.AppendFields(wire.AppendString(b, run.User), run.Job, (*schema.Job).Fields)
 	}
-	if s.format >= schema.FormatSequels {
+	if s.format >= schema.FormatContinuations {
 		b = wire.AppendBool(b, run.Begun)
 	}
 	if s.format >= schema.FormatPrecedence && run.Begun {

@@ -1,7 +1,7 @@
 // Package runs is the part of the lock table that remembers the last runs of each lock, so that a job can run once
 // on one host of many. Like the whole table, it is a pure function of the log.
 //
-// A [Book] has a [History] for each lock. The history of a lock that was requested with Once is a schedule. A [Clerk]
+// A [Book] has a [History] for each lock. The history of a lock that was requested with Once is a schedule. A [Txn]
 // applies the rules, and sees the rest of the table only through [Table]. Package fsm skips the waiters, because it has
 // the queues. The sections Time and Shares are in its comment.
 //

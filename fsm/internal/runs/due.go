@@ -13,7 +13,7 @@ import (
 
 // Excuse makes the time of the selected schedules count from their last runs, whatever their results.
 // After a mute, it counts from the mute's end.
-func (k *Clerk) Excuse(d *jobs.Dismissal) {
+func (k *Txn) Excuse(d *jobs.Dismissal) {
 	for _, old := range k.histories.All() {
 		if old.last == nil || !d.HasLock(old.Lock) {
 			continue
@@ -72,7 +72,7 @@ func mayHaveLasted(span, counted schema.Millis) bool {
 }
 
 // timeBetween returns the time between two starts of a schedule.
-func (k *Clerk) timeBetween(a, b schema.Moment) schema.Millis {
+func (k *Txn) timeBetween(a, b schema.Moment) schema.Millis {
 	span, counted := a.Until(b), b.Table-min(a.Table, b.Table)
 	if k.Format >= schema.FormatDates && !mayHaveLasted(span, counted) {
 		return counted
@@ -81,7 +81,7 @@ func (k *Clerk) timeBetween(a, b schema.Moment) schema.Millis {
 }
 
 // crediblePeriod returns 0 for a period that a wrong date has caused below FormatDates.
-func (k *Clerk) crediblePeriod(period schema.Millis) schema.Millis {
+func (k *Txn) crediblePeriod(period schema.Millis) schema.Millis {
 	if k.Format >= schema.FormatDates && !mayHaveLasted(period, k.Now) {
 		return 0
 	}
@@ -93,7 +93,7 @@ func (k *Clerk) crediblePeriod(period schema.Millis) schema.Millis {
 const overdueSlack = schema.Millis(30 * 60_000)
 
 // horizon returns the latest time that proves something at a Unix time.
-func (k *Clerk) horizon(unix schema.Millis) schema.Millis {
+func (k *Txn) horizon(unix schema.Millis) schema.Millis {
 	if k.Format < schema.FormatSameJob || unix == 0 {
 		return math.MaxUint64
 	}
@@ -106,7 +106,7 @@ func askedAt(s *schema.Start) schema.Moment {
 }
 
 // Schedules describes the locks that have run with Once, in no order. Runs that seem to end after the Unix time do not count for Due.
-func (k *Clerk) Schedules(unix schema.Millis) (list []schema.Schedule) {
+func (k *Txn) Schedules(unix schema.Millis) (list []schema.Schedule) {
 	for _, h := range k.histories.All() {
 		if h.last != nil {
 			list = append(list, k.scheduleOf(h, unix))
@@ -116,7 +116,7 @@ func (k *Clerk) Schedules(unix schema.Millis) (list []schema.Schedule) {
 }
 
 // scheduleOf needs a history whose last is set.
-func (k *Clerk) scheduleOf(h *History, unix schema.Millis) schema.Schedule {
+func (k *Txn) scheduleOf(h *History, unix schema.Millis) schema.Schedule {
 	s := schema.Schedule{Lock: h.Lock, Ended: h.last.At.Unix + h.last.Took, Recent: h.window, User: h.last.UserName()}
 	if h.good != nil {
 		s.Succeeded = h.good.At.Unix + h.good.Took
@@ -148,7 +148,7 @@ func (k *Clerk) scheduleOf(h *History, unix schema.Millis) schema.Schedule {
 
 // served returns the Unix time from which a schedule's period counts: that of its last run that has not failed, or of
 // its excuse. A run of the same job without Once counts too. Only the end of a mute may lie beyond the horizon.
-func (k *Clerk) served(h *History, horizon schema.Millis) (at schema.Millis) {
+func (k *Txn) served(h *History, horizon schema.Millis) (at schema.Millis) {
 	count := func(unix schema.Millis) {
 		if unix <= horizon {
 			at = max(at, unix)

@@ -30,7 +30,7 @@ func TestLatestRunThatMayBeOfTheSameJobDecides(t *testing.T) {
 	extend(History{jobs: []onceJob{{name: "a"}, {name: "b"}}}, nil)
 }
 
-func checkRequests(t *testing.T, k *Clerk, h *History, past []*schema.Run) {
+func checkRequests(t *testing.T, k *Txn, h *History, past []*schema.Run) {
 	for _, name := range []string{"", "a", "b", "new"} {
 		for _, terms := range []struct{ retry, implied bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
 			var a schema.Acquire

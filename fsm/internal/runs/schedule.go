@@ -15,7 +15,7 @@ import (
 const sweepEvery = schema.Millis(1000)
 
 // scheduleBound returns the number of schedules at which the table refuses new ones.
-func (k *Clerk) scheduleBound() int {
+func (k *Txn) scheduleBound() int {
 	if k.Memory == 0 {
 		return schema.MaxSchedules
 	}
@@ -24,7 +24,7 @@ func (k *Clerk) scheduleBound() int {
 
 // Schedule makes sure that the table can remember the run of a request with Once. If there is no room,
 // it returns the reason to refuse the request.
-func (k *Clerk) Schedule(a *schema.Acquire) (refusal string) {
+func (k *Txn) Schedule(a *schema.Acquire) (refusal string) {
 	k.sweepForJob(a)
 	h := k.histories.get(a.Locks[0])
 	switch {
@@ -45,7 +45,7 @@ func (k *Clerk) Schedule(a *schema.Acquire) (refusal string) {
 	return k.admitJob(h.Lock, k.onceNameOfRequest(a))
 }
 
-func (k *Clerk) roomInShare(user string) (refusal string) {
+func (k *Txn) roomInShare(user string) (refusal string) {
 	hs, bound := k.histories, int64(k.scheduleBound())
 	if !hs.users.Fits(user, 1, bound) && k.Now >= hs.NextSweep {
 		hs.NextSweep = k.Now + sweepEvery
@@ -57,7 +57,7 @@ func (k *Clerk) roomInShare(user string) (refusal string) {
 	return hs.users.Refusal("names of --once", user, "use fewer lock names or shorter windows")
 }
 
-func (k *Clerk) roomWithoutShares() (refusal string) {
+func (k *Txn) roomWithoutShares() (refusal string) {
 	if k.histories.schedules() >= schema.MaxSchedules {
 		k.sweepSchedules()
 	}
@@ -71,7 +71,7 @@ func (k *Clerk) roomWithoutShares() (refusal string) {
 }
 
 // sweepSchedules forgets all schedules that mayForget allows.
-func (k *Clerk) sweepSchedules() {
+func (k *Txn) sweepSchedules() {
 	all := k.histories.All()
 	k.establish(all)
 	for _, h := range all {
@@ -104,7 +104,7 @@ func (hs *Book) AssignUsers() {
 }
 
 // Needed returns the schedules that a sweep would keep, in no order. For now, see fsm.View.Usage.
-func (k *Clerk) Needed(now schema.Millis) []*History {
+func (k *Txn) Needed(now schema.Millis) []*History {
 	at, idle := k.Ago(0), max(now, k.Now)-k.Now
 	at.Table += idle
 	if at.Unix != 0 {
@@ -114,7 +114,7 @@ func (k *Clerk) Needed(now schema.Millis) []*History {
 }
 
 // Drop forgets the selected schedules whose locks are not in use, unless c is a dry run. It returns their locks, sorted.
-func (k *Clerk) Drop(c schema.DropSchedules) (locks []string) {
+func (k *Txn) Drop(c schema.DropSchedules) (locks []string) {
 	chosen := slices.DeleteFunc(k.histories.All(), func(h *History) bool {
 		otherUser := c.User != "" && h.User != c.User
 		return h.window == 0 || otherUser || !strings.HasPrefix(h.Lock, c.Prefix) || k.table.IsInUse(h.Lock)

@@ -22,8 +22,8 @@ type Process struct {
 	Ended func(pid int) bool // reports whether it is certain that a process of this host has ended
 
 	// Without DialTie, a Client has no ties. See tie.Config.
-	DialTie   func(ctx context.Context, server string) (net.Conn, error)
-	NewEstate func() tie.Estate
+	DialTie        func(ctx context.Context, server string) (net.Conn, error)
+	NewInheritance func() tie.Inheritance
 	// Sole, if not nil, stands for tie.DeclareSole. It gets the ties that only the end of the process would close.
 	Sole func(*tie.Keeper)
 }

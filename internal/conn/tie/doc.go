@@ -6,7 +6,7 @@
 //
 // The ids of the program's requests begin with the [Key] of its ties. So the table needs no further
 // field, and a tie also covers a grant that the program has never read. Servers only remember what
-// they have seen of each key. The leader collects these sights, and [Judge] decides.
+// they have seen of each key. The leader collects these observations, and [Judge] decides.
 //
 // Invariants:
 //   - A program that lives ends a tie only by a reset.

@@ -45,24 +45,24 @@ type family struct {
 	setReady func()        // closes ready
 	watched  atomic.Bool   // a node watches the program
 
-	mu        sync.Mutex
-	requests  uint64 // so far
-	uses      int
-	holds     int
-	lastUse   time.Time
-	retired   bool                        // it takes no further request
-	links     []*link                     // the ties
-	round     uint32                      // how often the ties have been renewed
-	renewed   time.Time                   // when this round began
-	answer    Answer                      // the latest one
-	warnings  map[*Use]func(cause string) // of the holds: see Use.Warn
-	due       map[string]time.Time        // by name: its servers need no attempt before this time
-	reaching  map[string]bool             // by name: an attempt is under way
-	pause     time.Duration               // until the next attempts
-	estate    Estate                      // nil if no child can outlive the program
-	offered   []generation                // since holds was last 0, oldest first
-	former    []generation                // from before
-	untracked bool                        // since holds was last 0, a child may have started outside a generation
+	mu          sync.Mutex
+	requests    uint64 // so far
+	uses        int
+	holds       int
+	lastUse     time.Time
+	retired     bool                        // it takes no further request
+	links       []*link                     // the ties
+	round       uint32                      // how often the ties have been renewed
+	renewed     time.Time                   // when this round began
+	answer      Answer                      // the latest one
+	warnings    map[*Use]func(cause string) // of the holds: see Use.Warn
+	due         map[string]time.Time        // by name: its servers need no attempt before this time
+	reaching    map[string]bool             // by name: an attempt is under way
+	pause       time.Duration               // until the next attempts
+	inheritance Inheritance                 // nil if no child can outlive the program
+	offered     []generation                // since holds was last 0, oldest first
+	former      []generation                // from before
+	untracked   bool                        // since holds was last 0, a child may have started outside a generation
 }
 
 // link is an open tie.
@@ -92,8 +92,8 @@ func newFamily(c *Config) *family {
 	f.key = f.secret.Key()
 	f.setReady = sync.OnceFunc(func() { close(f.ready) })
 	f.ctx, f.stop = context.WithCancel(context.Background())
-	if c.NewEstate != nil {
-		f.estate = c.NewEstate()
+	if c.NewInheritance != nil {
+		f.inheritance = c.NewInheritance()
 	}
 	go f.run()
 	return f
@@ -187,8 +187,8 @@ func (f *family) leave(u *Use) {
 	if held {
 		f.holds--
 	}
-	if held && f.holds == 0 && f.estate != nil {
-		f.estate.Withdraw()
+	if held && f.holds == 0 && f.inheritance != nil {
+		f.inheritance.Withdraw()
 		f.former, f.offered, f.untracked = living(append(f.former, f.offered...)), nil, false
 		f.tellServers()
 	}
@@ -230,14 +230,14 @@ func living(list []generation) []generation {
 
 // offer lets children inherit the present ties, if the family has a hold. The caller holds f.mu.
 func (f *family) offer() {
-	if f.holds == 0 || f.estate == nil {
+	if f.holds == 0 || f.inheritance == nil {
 		return
 	}
 	conns := make([]net.Conn, len(f.links))
 	for i, l := range f.links {
 		conns[i] = l.Conn
 	}
-	g, err := f.estate.Offer(conns)
+	g, err := f.inheritance.Offer(conns)
 	if err != nil {
 		f.untracked = true
 		f.tellServers()

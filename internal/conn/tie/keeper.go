@@ -20,8 +20,8 @@ type Config struct {
 	Home string
 	// Process has the settings that describe the process and its user, each with its newline.
 	Process string
-	// NewEstate is nil if no child can outlive the program.
-	NewEstate func() Estate
+	// NewInheritance is nil if no child can outlive the program.
+	NewInheritance func() Inheritance
 	// Deputy, if not nil, makes the ties those of another process's requests: see [Delegate].
 	Deputy *Secret
 	// Unsettled reports whether the cluster may still have a request that has called [Use.End].

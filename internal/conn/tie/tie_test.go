@@ -11,27 +11,27 @@ import (
 func TestVerdicts(t *testing.T) {
 	pings, gone := Holder{Connected: true, Quiet: time.Second}, Holder{Quiet: time.Minute}
 	quiet := Holder{Connected: true, Quiet: pingPatience + time.Second}
-	closed := func(c Cover, ago time.Duration) Sight { return Sight{Closed: c, ClosedAgo: ago} }
+	closed := func(c Cover, ago time.Duration) Observation { return Observation{Closed: c, ClosedAgo: ago} }
 	for _, c := range []struct {
 		name   string
-		a, b   Sight // of two servers
+		a, b   Observation // of two servers
 		holder Holder
 		want   Verdict
 	}{
 		{name: "no ties", holder: pings, want: Unknown},
 		{name: "cut off for long", holder: gone, want: Unknown},
-		{name: "runs", a: Sight{Open: Whole}, b: Sight{Open: Partial}, holder: pings, want: Tied},
-		{name: "stopped", a: Sight{Open: Whole}, holder: Holder{Connected: true, Quiet: time.Hour}, want: Tied},
-		{name: "moves to another server", a: Sight{Open: Whole}, holder: Holder{Quiet: time.Second}, want: Tied},
-		{name: "a child lacks all ties", a: Sight{Open: Partial}, holder: pings, want: Unknown},
+		{name: "runs", a: Observation{Open: Whole}, b: Observation{Open: Partial}, holder: pings, want: Tied},
+		{name: "stopped", a: Observation{Open: Whole}, holder: Holder{Connected: true, Quiet: time.Hour}, want: Tied},
+		{name: "moves to another server", a: Observation{Open: Whole}, holder: Holder{Quiet: time.Second}, want: Tied},
+		{name: "a child lacks all ties", a: Observation{Open: Partial}, holder: pings, want: Unknown},
 		{name: "killed", a: closed(Whole, 0), want: Ended},
 		{name: "killed, and its node has not noticed", a: closed(Whole, pingPatience), holder: quiet, want: Ended},
 		{name: "has closed its ties between two pings", a: closed(Whole, 0), holder: pings, want: Unknown},
 		{name: "has closed its ties during a rest", a: closed(Whole, 11*time.Second), holder: Holder{Connected: true, Quiet: 12 * time.Second}, want: Unknown},
 		{name: "killed with its child", a: closed(Partial, time.Minute), b: closed(Whole, 0), holder: gone, want: Ended},
-		{name: "killed before its child", a: closed(Partial, time.Minute), b: Sight{Open: Whole}, holder: gone, want: Deserted},
+		{name: "killed before its child", a: closed(Partial, time.Minute), b: Observation{Open: Whole}, holder: gone, want: Deserted},
 		{name: "killed, and a child may live", a: closed(Partial, time.Minute), holder: gone, want: Deserted},
-		{name: "a child has closed one copy", a: closed(Whole, time.Minute), b: Sight{Open: Whole}, holder: gone, want: Deserted},
+		{name: "a child has closed one copy", a: closed(Whole, time.Minute), b: Observation{Open: Whole}, holder: gone, want: Deserted},
 		{name: "has spoken since the close", a: closed(Whole, time.Minute), holder: pings, want: Unknown},
 		{name: "has spoken between two closes", a: closed(Whole, time.Minute), b: closed(Whole, pingPatience), holder: quiet, want: Ended},
 	} {

@@ -6,8 +6,8 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/holdtime"
 )
 
-// Sight is what servers have seen of the ties with one key.
-type Sight struct {
+// Observation is what servers have seen of the ties with one key.
+type Observation struct {
 	Open   Cover `json:"open,omitempty"`   // the best of the open ties
 	Closed Cover `json:"closed,omitempty"` // the best of those that the program's host has closed in order
 
@@ -24,12 +24,12 @@ const (
 	Whole                // the program has it, and so does each child that keeps its locks
 )
 
-// And combines two sights.
-func (s Sight) And(t Sight) Sight {
+// And combines two observations.
+func (s Observation) And(t Observation) Observation {
 	if s.Closed == None || t.Closed != None && t.ClosedAgo < s.ClosedAgo {
 		s.ClosedAgo = t.ClosedAgo
 	}
-	return Sight{max(s.Open, t.Open), max(s.Closed, t.Closed), s.ClosedAgo, max(s.Grace, t.Grace)}
+	return Observation{max(s.Open, t.Open), max(s.Closed, t.Closed), s.ClosedAgo, max(s.Grace, t.Grace)}
 }
 
 // Holder describes the connection on which a program follows its hold.
@@ -57,7 +57,7 @@ const (
 )
 
 // Judge decides whether a program has ended.
-func Judge(s Sight, h Holder) Verdict {
+func Judge(s Observation, h Holder) Verdict {
 	// A living program may close descriptors that are not its own. Its next ping shows that, so a close
 	// counts only when the connection of the hold has ended too, or has stayed quiet.
 	hasSpoken, mayYetSpeak := h.Quiet < s.ClosedAgo, s.ClosedAgo < pingPatience
@@ -79,6 +79,6 @@ func Judge(s Sight, h Holder) Verdict {
 const settling = 500 * time.Millisecond
 
 // Abandoned reports whether a deputy has ended on a living host, and the holder is not there to replace it.
-func Abandoned(s Sight, h Holder) bool {
+func Abandoned(s Observation, h Holder) bool {
 	return s.Open == None && s.Closed != None && !h.Connected && h.Quiet >= settling
 }

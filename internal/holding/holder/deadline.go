@@ -7,7 +7,7 @@ import (
 )
 
 // A Deadline turns the renewals of a hold into the time until which its job may work. At that time the
-// shepherd pauses a job with failover, and kills a job with a lease: see package herd.
+// shepherd pauses a job with failover, and kills a job with a lease: see package jobtree.
 //
 // It is apart from the [Holder] for two reasons. The first deadline must be set before the job starts.
 // And a renewal must never wait for the Holder's driver, which may be waiting for a container engine.

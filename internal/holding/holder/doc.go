@@ -6,7 +6,7 @@
 // So the scripts in testdata can show every rule, and the simulation of the cluster runs the real rules.
 //
 // Two other pure packages complete the holder's side. Package holdtime says when a hold is renewed, and
-// package herd says what happens to each process of a job.
+// package jobtree says what happens to each process of a job.
 //
 // # Start states
 //
@@ -46,7 +46,7 @@
 //		}
 //	}
 //
-// Some actions have an answer, which the driver passes before anything else. Others start an errand, which
+// Some actions have an answer, which the driver passes before anything else. Others start a background task, which
 // runs in the background and reports its result as an ordinary event. The comment of each action says which.
 //
 // # Invariants

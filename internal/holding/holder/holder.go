@@ -214,7 +214,7 @@ func (e JobEnded) apply(s *step) {
 		s.unfinished = e.Unfinished
 		if e.NoRun { // the shepherd may have to release the lock
 			s.terms.Checkpoints.NoRun = true
-			s.do(Bequeath{Terms: s.terms})
+			s.do(PrepareTakeover{Terms: s.terms})
 		}
 		s.drain(e)
 	}
@@ -237,7 +237,7 @@ func (e Released) apply(s *step) {
 // beginRelease ends everything that would still change the hold.
 func (s *step) beginRelease() {
 	s.phase = releasing
-	s.do(EndErrands{})
+	s.do(EndTasks{})
 }
 
 func (s *step) release(r Release) {

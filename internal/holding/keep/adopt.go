@@ -60,7 +60,7 @@ func (a Adoption) adopt(ctx context.Context, o locker.Options) (*locker.Locker, 
 // server may be in reach. After an error, the hold is still tied to the shepherd.
 func (a Adoption) RunShepherd(ctx context.Context, j Job, frontend func(*locker.Locker) Frontend) error {
 	j.terms = newPresentTerms(a.Terms)
-	j.order(Order{End: syscall.SIGTERM, Ending: true})
+	j.order(RelayOrder{End: syscall.SIGTERM, Ending: true})
 	l, err := a.adopt(ctx, a.shepherdOptions(j))
 	if err != nil {
 		return err
@@ -101,14 +101,14 @@ func (a Adoption) StandIn(ctx context.Context, j Job) {
 }
 
 // RunMoved takes over the hold of a job of lockctl restart, which runs already, and keeps it to the end.
-// The function bequeath gives the shepherd its will. After an error, the hold is unchanged.
-func (a Adoption) RunMoved(ctx context.Context, j Job, bequeath func(), frontend func(*locker.Locker) Frontend) (holder.Exit, error) {
+// The function prepareTakeover gives the shepherd its takeover state. After an error, the hold is unchanged.
+func (a Adoption) RunMoved(ctx context.Context, j Job, prepareTakeover func(), frontend func(*locker.Locker) Frontend) (holder.Exit, error) {
 	o := a.options()
 	j.terms = newPresentTerms(a.Terms)
 	// The hold is pinned until our first renewal. The answer to that may be lost, so the deadline comes first.
 	granted := j.followRenewals(&o.Hooks)
 	granted(a.Grant.Since)
-	bequeath()
+	prepareTakeover()
 	l, err := locker.Adopt(o, a.Grant)
 	if err != nil {
 		return holder.Exit{}, err

@@ -13,7 +13,7 @@ const gatherPatience = time.Second
 
 // gather carries holder.Request.Gather out. If the lock is free, it takes a hold under which nothing runs, and
 // sleeps. That hold ends when the job's own request is queued too, or at the call of end.
-func (c *Call) gather(ctx context.Context, request *locker.Options, d time.Duration) (end func(), failure *Failure) {
+func (c *CommandCall) gather(ctx context.Context, request *locker.Options, d time.Duration) (end func(), failure *Failure) {
 	end = func() {}
 	allMayRun := request.Shared && len(request.Amounts) == 0
 	if d == 0 || allMayRun {

@@ -62,7 +62,7 @@ func TestEndOfGatheringLeavesTheJobItsLock(t *testing.T) {
 	go server.serve(ln)
 
 	request := locker.Options{Hosts: []string{ln.Addr().String()}, Locks: []string{"x"}, User: "job", PID: os.Getpid()}
-	call := Call{Sleep: func(time.Duration) *Failure { return nil }}
+	call := CommandCall{Sleep: func(time.Duration) *Failure { return nil }}
 	end, _ := call.gather(t.Context(), &request, time.Minute)
 	l, err := locker.Acquire(t.Context(), request)
 	if err != nil {

@@ -45,13 +45,13 @@ type Processes interface {
 // Containers are the containers of a job, behind the relay of --docker.
 type Containers interface {
 	// Order fails if the relay does not answer.
-	Order(Order) (holder.RelayReport, error)
+	Order(RelayOrder) (holder.RelayReport, error)
 	// Extend moves the deadline of the containers, and does not block.
 	Extend(until time.Duration)
 }
 
-// An Order to the relay can be repeated without harm. The zero Order only asks for a report.
-type Order struct {
+// A RelayOrder can be repeated without harm. The zero RelayOrder only asks for a report.
+type RelayOrder struct {
 	End    syscall.Signal // the containers get this signal, and SIGKILL after the grace
 	Ending bool           // each later container may run only for the grace
 	Close  bool           // the job's processes have ended: start nothing more

@@ -48,7 +48,7 @@ func TestWorkThatWasLeftUnaskedReachesTheAlarm(t *testing.T) {
 // leftContainer is the relay of a job whose container still runs.
 type leftContainer struct{ Containers }
 
-func (leftContainer) Order(Order) (holder.RelayReport, error) {
+func (leftContainer) Order(RelayOrder) (holder.RelayReport, error) {
 	return holder.RelayReport{Containers: holder.Containers{Running: []string{"container db"}}}, nil
 }
 

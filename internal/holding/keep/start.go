@@ -14,7 +14,7 @@ func runJob(ctx context.Context, start *holder.Holder, hold *Hold, j Job, front 
 	p := j.Processes
 	defer p.Close()
 	if j.Containers != nil {
-		front.Errands = append(front.Errands, func(ctx context.Context) { j.watchEngine(ctx, front.Tell) })
+		front.Tasks = append(front.Tasks, func(ctx context.Context) { j.watchEngine(ctx, front.Tell) })
 	}
 	d := &driver{ctx: ctx, holder: start, hold: hold, job: j, front: front, work: work{
 		commandEnded: p.Ended(), holderKilled: p.Alone(), ended: p.Done(),
@@ -33,7 +33,7 @@ func runJob(ctx context.Context, start *holder.Holder, hold *Hold, j Job, front 
 			return nil
 		},
 	}}
-	d.front.Errands = append(d.front.Errands, d.watchLingering)
+	d.front.Tasks = append(d.front.Tasks, d.watchLingering)
 	return d.run()
 }
 

@@ -74,7 +74,7 @@ func (j Job) renewalTerms() holder.Terms {
 
 // awaitPin keeps a job from its first write until its lock can no longer fail over. In an outage, the job
 // waits as a paused one would.
-func (c *Call) awaitPin(ctx context.Context, l *locker.Locker) *Failure {
+func (c *CommandCall) awaitPin(ctx context.Context, l *locker.Locker) *Failure {
 	for {
 		asking, cancel := context.WithTimeout(ctx, holdtime.PingTimeout)
 		err := l.ConfirmPin(asking)

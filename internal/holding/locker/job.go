@@ -131,7 +131,7 @@ func (a *attempt) describeCall(q *transport.Request) {
 	if !job.Began.IsZero() {
 		age = max(age, time.Since(job.Began))
 	}
-	q.Call = transport.Call{
+	q.Call = transport.StatedCall{
 		Name:   strings.TrimSpace(job.Name),
 		Digest: max(digest(append([]string{locks, a.host, dir}, job.words()...)), 1),
 		Former: crc32.ChecksumIEEE([]byte(oneLine(job.FormerCommand, '?', transport.MaxCommand))),

@@ -22,7 +22,7 @@ func (c *commons) newTies(o *Options) *tie.Keeper {
 	}
 	k := &tie.Keeper{Config: c.tieConfig(o)}
 	if !sole {
-		k.NewEstate = func() tie.Estate { return new(tie.Descriptors) }
+		k.NewInheritance = func() tie.Inheritance { return new(tie.Descriptors) }
 	}
 	if p := o.Simulated; p != nil {
 		if p.DialTie == nil {
@@ -33,7 +33,7 @@ func (c *commons) newTies(o *Options) *tie.Keeper {
 		if p.Sole != nil {
 			p.Sole(k)
 		} else {
-			k.NewEstate = p.NewEstate
+			k.NewInheritance = p.NewInheritance
 		}
 	}
 	return k

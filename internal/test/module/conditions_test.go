@@ -12,7 +12,7 @@ import (
 // deciding lists the packages that decide the fate of a lock or a job, and the checker of the simulation. A reader must be able
 // to check their rules, and those of the lock table. The packages below each one count too.
 var deciding = []string{
-	"internal/holding/holder", "internal/holding/keep", "internal/holding/herd",
+	"internal/holding/holder", "internal/holding/keep", "internal/holding/jobtree",
 	"cluster/internal/evidence", "internal/job", "cmd/lockersh-docker", "cluster/simulation",
 }
 

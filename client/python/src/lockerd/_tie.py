@@ -158,7 +158,7 @@ class _Family:
         self._refused: dict[_Address, float] = {}  # with the time of the next attempt
         self._round, self._pause, self._ready_at = -math.inf, _TIE_PAUSES[0], math.inf
 
-        self._estate: list[_Descriptor] = []
+        self._inherited: list[_Descriptor] = []
         self._offered: list[_Generation] = []  # since the family last had no hold
         self._former: list[_Generation] = []  # from before
         self._untracked = False  # since the family last had no hold, a child may have started outside a generation
@@ -185,7 +185,7 @@ class _Family:
     def add_hold(self, use: _Tie) -> None:
         with self.mutex:
             self._holds.add(use)
-            if not self._estate:
+            if not self._inherited:
                 self._offer()
         self._warn_if_untied()
 
@@ -218,7 +218,7 @@ class _Family:
             self._lent.pop(use, None)
             self._last_use = _now()
             if not self._holds:
-                self._withdraw(len(self._estate))
+                self._withdraw(len(self._inherited))
                 self._former += self._offered
                 self._offered, self._untracked = [], False
                 _drop_dead(self._former)
@@ -247,14 +247,14 @@ class _Family:
             self._tell_servers()
             return _Descriptor(os.dup(link.socket.fileno())) if link else None
 
-    def copy_estate(self, worker: object, room: int) -> list[int]:
+    def copy_inherited(self, worker: object, room: int) -> list[int]:
         """Returns descriptors for a worker that inherits nothing by itself. They stay open until it has started."""
         with self.mutex:
-            if len(self._estate) > room or not all(descriptor.is_ours() for descriptor in self._estate):
+            if len(self._inherited) > room or not all(descriptor.is_ours() for descriptor in self._inherited):
                 self._untracked = True
                 self._tell_servers()
                 return []
-            copies = [os.dup(descriptor.number) for descriptor in self._estate]
+            copies = [os.dup(descriptor.number) for descriptor in self._inherited]
             self._passed += [weakref.finalize(worker, _Descriptor(copy).close) for copy in copies]
             return copies
 
@@ -269,15 +269,15 @@ class _Family:
         if not self._holds:
             return
         # A new copy of a tie could get the number of a closed one, and would then have its mark too.
-        self._estate = [descriptor for descriptor in self._estate if descriptor.is_ours()]
-        links, former = [link for link in self._all_links() if link.accepted and link.has_descriptor()], len(self._estate)
+        self._inherited = [descriptor for descriptor in self._inherited if descriptor.is_ours()]
+        links, former = [link for link in self._all_links() if link.accepted and link.has_descriptor()], len(self._inherited)
         try:
             reading, writing = os.pipe()
             self._offered.append(_Generation(_Descriptor(reading), links))
             try:
                 os.set_blocking(reading, False)
                 for descriptor in [writing, *(link.socket.fileno() for link in links)]:
-                    self._estate.append(_Descriptor(_inheritable_copy(descriptor)))
+                    self._inherited.append(_Descriptor(_inheritable_copy(descriptor)))
             finally:
                 os.close(writing)
             self._withdraw(former)
@@ -287,7 +287,7 @@ class _Family:
 
     def _withdraw(self, count: int) -> None:
         for index in reversed(range(count)):
-            self._estate.pop(index).close()
+            self._inherited.pop(index).close()
 
     def _tell_servers(self) -> None:
         """Reports each tie that has become whole or partial."""
@@ -503,7 +503,7 @@ def _ties_for_worker(worker: object, room: int) -> list[int]:
     """Returns at most room descriptors, with which a worker of "spawn" or "forkserver" keeps all tied holds."""
     copies: list[int] = []
     for family in _families.copy():
-        copies += family.copy_estate(worker, room - len(copies))
+        copies += family.copy_inherited(worker, room - len(copies))
     return copies
 
 

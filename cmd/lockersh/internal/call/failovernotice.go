@@ -54,7 +54,7 @@ func (s *Call) AddOutlook(front *keep.Frontend, l *locker.Locker, j *work.Job) {
 	teller := s.newOutlookTeller(l, "--failover")
 	if teller != nil {
 		front.Outlook = teller.setTerms
-		front.Errands = append(front.Errands, func(ctx context.Context) { teller.watch(ctx, l, j) })
+		front.Tasks = append(front.Tasks, func(ctx context.Context) { teller.watch(ctx, l, j) })
 	}
 }
 
@@ -88,7 +88,7 @@ func (t *outlookTeller) update(change func()) {
 	}
 }
 
-// watch is the errand that looks for the pins of which the renewals know nothing.
+// watch is the background task that looks for the pins of which the renewals know nothing.
 func (t *outlookTeller) watch(ctx context.Context, l *locker.Locker, j *work.Job) {
 	movesInSilence := t.s.Request.Failover > 0 || t.s.Request.Lease > 0
 	for ctxtime.Sleep(ctx, outlookInterval) == nil {

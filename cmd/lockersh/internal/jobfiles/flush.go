@@ -63,8 +63,8 @@ func (f Set) withHelpers() netfs.Files {
 	return f.Files
 }
 
-// PathsForWill returns the paths in the form of transport.ToUTF8, for a process in any directory.
-func (f Set) PathsForWill() (paths []string) {
+// PathsForTakeover returns the paths in the form of transport.ToUTF8, for a process in any directory.
+func (f Set) PathsForTakeover() (paths []string) {
 	for _, path := range f.Paths {
 		if !filepath.IsAbs(path) {
 			dir, _ := syscall.Getwd() // a deleted directory has no files

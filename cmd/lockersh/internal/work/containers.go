@@ -109,7 +109,7 @@ func (c *Containers) Environment() []string {
 }
 
 // Order implements keep.Containers.
-func (c *Containers) Order(o keep.Order) (holder.RelayReport, error) {
+func (c *Containers) Order(o keep.RelayOrder) (holder.RelayReport, error) {
 	report, err := c.send(docker.Order{End: o.End, Ending: o.Ending, Close: o.Close})
 	return reportOf(report), err
 }

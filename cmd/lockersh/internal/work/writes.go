@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
-// AwaitWrites implements keep.Processes. It needs the errand [Job.Watch].
+// AwaitWrites implements keep.Processes. It needs the background task [Job.Watch].
 func (j *Job) AwaitWrites(ctx context.Context) (holder.WritesSeen, bool) {
 	found := make(chan string, 1)
 	j.writesFound.Store(&found)
@@ -88,8 +88,8 @@ func (j *Job) NoteMounts(ctx context.Context, l *locker.Locker) {
 	j.seenWrites.news.Store(&news)
 	defer j.seenWrites.news.Store(nil)
 	for {
-		if j.BequeathSeen != nil {
-			j.BequeathSeen(j.SeenWrites())
+		if j.ShareSeen != nil {
+			j.ShareSeen(j.SeenWrites())
 		}
 		insist(ctx, func() error { return l.NoteWrites(ctx, j.SeenWrites(), "", "") })
 		select {

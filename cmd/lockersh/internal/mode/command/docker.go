@@ -40,8 +40,8 @@ func (s commandCall) planRelay(j *job.Job) (*work.Containers, error) {
 }
 
 // followClients lets the holder keep the lock for the containers that no relay knows: see work.Job.FollowClients.
-func followClients(front *keep.Frontend, j *work.Job, hold holdref.Ref, inherited []handoff.Client, bequeath func([]handoff.Client)) {
-	front.Errands = append(front.Errands, j.FollowClients(inherited, hold.NoteOutside, bequeath))
+func followClients(front *keep.Frontend, j *work.Job, hold holdref.Ref, inherited []handoff.Client, prepareTakeover func([]handoff.Client)) {
+	front.Tasks = append(front.Tasks, j.FollowClients(inherited, hold.NoteOutside, prepareTakeover))
 }
 
 func startRelay(c *work.Containers) error {

@@ -57,7 +57,7 @@ func (a *attempt) connectRunner(front *keep.Frontend) {
 		a.reports.AnnounceLoss()
 		a.batch.warnOfLoss(a.work.Job, a.Command.LostSignal)
 	}
-	front.Errands = append(front.Errands, func(ctx context.Context) {
+	front.Tasks = append(front.Tasks, func(ctx context.Context) {
 		a.reports.Pass(ctx, a.lock, &a.work.Warnings, func() { call.Offer(notSaved, struct{}{}) })
 	})
 	front.Unfinished = func(status int) bool { return !a.reports.Facts(status).Finished }
@@ -85,5 +85,5 @@ func (a *attempt) HasFinished() bool {
 	if err != nil {
 		fmt.Fprintln(outlet.Stderr(), "lockersh: cannot tell whether the command has finished:", err)
 	}
-	return now.Ended >= a.will.Fence
+	return now.Ended >= a.takeover.Fence
 }

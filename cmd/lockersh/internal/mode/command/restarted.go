@@ -14,10 +14,10 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/internal/holdref"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
-	"github.com/lockerd/lockerd/cmd/lockersh/internal/heir"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/takeover"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/batch"
 	"github.com/lockerd/lockerd/internal/holding/holder"
@@ -94,7 +94,7 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration, success holder
 	}
 	terms := holder.MovedTerms(h.Failover, notice)
 	terms.Success = success
-	w := &heir.Will{Will: work.Will{
+	w := &takeover.State{TakeoverState: work.TakeoverState{
 		Ref:   holdref.Ref{User: transport.ToUTF8(jsonname.Decode(h.Owner)), Hosts: []string{transport.ToUTF8(socket)}, Fence: h.Fence},
 		Terms: terms, PID: j.PID(), Since: locker.Clock(), Limit: locker.NoLimit, Notice: holder.Notice(terms.Grace),
 	}}
@@ -104,9 +104,9 @@ func adoptMoved(j *work.Job, socket string, notice time.Duration, success holder
 	earlier := fact.Facts{}.OrTexts(fact.Texts{PinnedBy: jsonname.Decode(h.PinnedBy)})
 	w.Writes.Path = cmp.Or(jsonname.Decode(h.WritesTo), earlier.PinPath()) // a pin by writes lasts as long as the job
 	adoption := w.Open()                                                   // this ignores the files of this host, which may name another cluster
-	bequeath := func() { j.Bequeath(w.Encode()) }
-	return adoption.RunMoved(context.Background(), j.ForDriver(), bequeath, func(l *locker.Locker) keep.Frontend {
-		front := jobFrontend(l, j, &heir.LostHook{}, jobfiles.Set{})
+	prepareTakeover := func() { j.PrepareTakeover(w.Encode()) }
+	return adoption.RunMoved(context.Background(), j.ForDriver(), prepareTakeover, func(l *locker.Locker) keep.Frontend {
+		front := jobFrontend(l, j, &takeover.LostHook{}, jobfiles.Set{})
 		front.Signals, front.Deliver = notifyCancels(), w.StartCourier
 		return front
 	})

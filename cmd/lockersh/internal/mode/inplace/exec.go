@@ -15,7 +15,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
-	"github.com/lockerd/lockerd/cmd/lockersh/internal/heir"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/takeover"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/holding/keep"
@@ -157,7 +157,7 @@ func readKeeperPID(keeper *os.File) (int, error) {
 // only after the keeper has begun to watch this process, so the keeper cannot miss the command's
 // end.
 func handOver(keeper *os.File, s *call.Call, l *locker.Locker, id string, anchor *os.File, hasPipe bool) error {
-	w := heir.Describe(s, l, os.Getpid())
+	w := takeover.Describe(s, l, os.Getpid())
 	w.ID, w.Named, w.HasPipe = id, s.IsNamed(), hasPipe
 	if err := job.Send(keeper, w.Encode(), anchor); err != nil {
 		return fmt.Errorf("cannot hand the lock over to the keeper process: %w", err)
@@ -179,11 +179,11 @@ func KeeperMain(socket string) int {
 	if err != nil {
 		return exitcode.Internal // lockersh has ended
 	}
-	text, anchor, err := job.Receive(fd, heir.MaxMessage)
+	text, anchor, err := job.Receive(fd, takeover.MaxMessage)
 	if anchor != nil {
 		defer anchor.Close()
 	}
-	var w heir.Will
+	var w takeover.State
 	if err != nil || w.Decode(text) != nil {
 		return exitcode.Internal // there is no lock to keep
 	}
@@ -213,7 +213,7 @@ func KeeperMain(socket string) int {
 		if w.OnLostRun != "" {
 			hook.Go(func() {
 				// The keeper has no output, so it cannot report a failure.
-				_ = job.RunShell(transport.FromUTF8(w.OnLostRun), heir.LostVariables(l, w.Common, cause, w.PID), os.Stderr)
+				_ = job.RunShell(transport.FromUTF8(w.OnLostRun), takeover.LostVariables(l, w.Common, cause, w.PID), os.Stderr)
 			})
 		}
 	}

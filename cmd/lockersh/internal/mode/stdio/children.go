@@ -20,13 +20,13 @@ const exitTime = 300 * time.Millisecond
 // childFinder returns caller.mayHaveChildren. All calls of a helper share one look, because their inputs end together.
 func childFinder(id family.ID) func(since family.Moment) bool {
 	holder, found := family.Find(id)
-	look := sync.OnceValues(func() (*family.Sight, error) { return family.Look(map[int32]bool{holder.Group: true}) })
+	look := sync.OnceValues(func() (*family.Snapshot, error) { return family.Look(map[int32]bool{holder.Group: true}) })
 	return func(since family.Moment) bool {
 		if !found {
 			return false
 		}
-		sight, err := look()
-		return err != nil || sight.MayHaveChildren(holder, since)
+		snapshot, err := look()
+		return err != nil || snapshot.MayHaveChildren(holder, since)
 	}
 }
 

@@ -15,20 +15,20 @@ import (
 // maxAnchorWorkers is how many anchors a helper asks for at a time. All these requests go to the same node.
 const maxAnchorWorkers = 16
 
-// An anchorDesk takes the anchors for the calls of a helper. A new connection needs a deep stack, which each hold would
+// anchorWorkers take the anchors for the calls of a helper. A new connection needs a deep stack, which each hold would
 // otherwise have to grow and then keep. So a few goroutines do that work. They end with the process.
-type anchorDesk struct {
+type anchorWorkers struct {
 	jobs        chan func()
 	workers     chan struct{} // has a value for each worker
 	noNodeUntil atomic.Int64  // on locker.Clock: until then, no call asks again whether this host has a node
 }
 
-func newAnchorDesk() *anchorDesk {
-	return &anchorDesk{jobs: make(chan func()), workers: make(chan struct{}, maxAnchorWorkers)}
+func newAnchorWorkers() *anchorWorkers {
+	return &anchorWorkers{jobs: make(chan func()), workers: make(chan struct{}, maxAnchorWorkers)}
 }
 
 // run waits until a worker has done the job. It fails if ctx ends before the job has begun.
-func (d *anchorDesk) run(ctx context.Context, job func() error) error {
+func (d *anchorWorkers) run(ctx context.Context, job func() error) error {
 	result := make(chan error, 1)
 	do := func() { result <- job() }
 	select {
@@ -50,30 +50,30 @@ func (d *anchorDesk) run(ctx context.Context, job func() error) error {
 	return <-result
 }
 
-func (d *anchorDesk) knowsNoNode() bool { return int64(locker.Clock()) < d.noNodeUntil.Load() }
+func (d *anchorWorkers) knowsNoNode() bool { return int64(locker.Clock()) < d.noNodeUntil.Load() }
 
 // A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the node
 // sees all the work by itself. The anchor only lets the last status reach the cluster before
 // the next grant. So only a job with a name needs one.
 type helperAnchor struct {
 	work.Anchor
-	desk  *anchorDesk
-	named bool
+	workers *anchorWorkers
+	named   bool
 }
 
 // Take implements keep.Anchor.
 func (a *helperAnchor) Take(ctx context.Context, l *locker.Locker) error {
-	if !a.named || a.desk.knowsNoNode() {
+	if !a.named || a.workers.knowsNoNode() {
 		return locker.ErrElsewhere
 	}
-	return a.desk.run(ctx, func() error {
-		if a.desk.knowsNoNode() { // an earlier job may have learnt it meanwhile
+	return a.workers.run(ctx, func() error {
+		if a.workers.knowsNoNode() { // an earlier job may have learnt it meanwhile
 			return locker.ErrElsewhere
 		}
 		err := a.Anchor.Take(ctx, l)
 		nodeIsAway := errors.Is(err, locker.ErrNodeDown) || errors.Is(err, seek.ErrWatcherAway)
 		if errors.Is(err, locker.ErrElsewhere) && !nodeIsAway {
-			a.desk.noNodeUntil.Store(int64(locker.Clock() + freshTime))
+			a.workers.noNodeUntil.Store(int64(locker.Clock() + freshTime))
 		}
 		return err
 	})
