@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/host/kernel"
 )
 
 // repairInterval is how often the relay checks that the job's socket is still there.
@@ -88,7 +89,8 @@ func copyAccess(engine, job string) error {
 		return err
 	}
 	owner := -1
-	if os.Geteuid() == 0 {
+	// After giving the socket away, we must still be able to set its mode, and to connect to it.
+	if kernel.HasCapability(unix.CAP_CHOWN) && kernel.HasCapability(unix.CAP_FOWNER) && kernel.HasCapability(unix.CAP_DAC_OVERRIDE) {
 		owner = int(stat.Uid)
 	}
 	err = os.Chown(job, owner, int(stat.Gid))

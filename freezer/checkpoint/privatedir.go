@@ -164,15 +164,23 @@ func (d *privateDir) remove() {
 	_ = unix.Rmdir(d.dir)
 }
 
-// removeTree also removes what the mode of a directory protects, as in a copy of a read-only tree.
+// removeTree also removes what the mode of a directory protects, as in a copy of a read-only tree. Modes bind
+// root too, if it lacks CAP_DAC_OVERRIDE.
 func removeTree(path string) error {
 	err := os.RemoveAll(path)
-	if !errors.Is(err, fs.ErrPermission) || !rootless() {
+	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
+	// The tree may belong to a job's user, who could replace a directory with a link to any other place.
+	parent, errParent := os.OpenRoot(filepath.Dir(path))
+	if errParent != nil {
+		return err
+	}
+	defer parent.Close()
 	_ = filepath.WalkDir(path, func(dir string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.IsDir() {
-			_ = os.Chmod(dir, 0o700) // the removal reports what is left
+			name, _ := filepath.Rel(parent.Name(), dir)
+			_ = parent.Chmod(name, 0o700) // the removal reports what is left
 		}
 		return nil
 	})

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // newTemp makes a TempDir in parent, as for a checkpoint on another file system.
@@ -112,6 +114,20 @@ func TestJobContinuesInItsTemporaryFiles(t *testing.T) {
 	defer restarted.Temp.Remove()
 	_, _ = restarted.Wait()
 	runIn(t, j.dir, `test "$(xargs <result)" = "1 2 a"`)
+}
+
+func TestProtectedTreeIsRemovedWithoutCapabilities(t *testing.T) {
+	dir := t.TempDir()
+	runIn(t, dir, `mkdir -p outside tree/read-only/closed; ln -s ../../outside tree/read-only/link
+		mkdir "tree/$(printf '\377')"; touch tree/read-only/closed/file "tree/$(printf '\377')/file"
+		chmod 0 tree/read-only/closed; chmod 500 outside tree/* tree`)
+	testenv.WithoutCapabilities(t, func() {
+		err := removeTree(filepath.Join(dir, "tree"))
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	runIn(t, dir, `test ! -e tree && test "$(stat -c %a outside)" = 500`)
 }
 
 func FuzzUnpackTempFiles(f *testing.F) {

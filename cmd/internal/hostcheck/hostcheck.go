@@ -13,6 +13,7 @@ import (
 
 	"github.com/lockerd/lockerd/freezer/checkpoint"
 	"github.com/lockerd/lockerd/internal/host/criugrant"
+	"github.com/lockerd/lockerd/internal/host/kernel"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"golang.org/x/sys/unix"
 )
@@ -171,16 +172,10 @@ func Capability(ctx context.Context) Result {
 	if os.Geteuid() != 0 {
 		return grant(ctx)
 	}
-	var data [2]unix.CapUserData
-	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-	if err := unix.Capget(&header, &data[0]); err != nil {
-		return Missing("run lockctl doctor as root", "capget: %v", err)
-	}
-	has := func(bit int) bool { return data[bit/32].Effective&(1<<(bit%32)) != 0 }
 	switch {
-	case !has(unix.CAP_SYS_ADMIN) || !has(unix.CAP_SYS_PTRACE):
+	case !kernel.HasCapability(unix.CAP_SYS_ADMIN) || !kernel.HasCapability(unix.CAP_SYS_PTRACE):
 		return Missing("run lockctl doctor as root; a container also needs both capabilities", "no CAP_SYS_ADMIN or no CAP_SYS_PTRACE")
-	case !has(unix.CAP_SYS_RESOURCE):
+	case !kernel.HasCapability(unix.CAP_SYS_RESOURCE):
 		return Limited("give the container CAP_SYS_RESOURCE", "only root's processes can be checkpointed")
 	default:
 		return Fine("processes of all users")
