@@ -138,7 +138,7 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 			for range c.agents {
 				a, err := Open(t.Context(), Config{
 					Name: "agent", Version: "test", Agent: true, DataDir: t.TempDir(), PidstatPort: -1,
-					Join: []string{f.confs[0].Gossip}, Gossip: testenv.FreeAddress(t), Processes: watchProcesses, Logger: testLogger("agent"),
+					Join: []string{f.confs[0].Gossip}, Gossip: testenv.FreeAddress(t), Processes: OpenKernel, Logger: testLogger("agent"),
 				})
 				must(t, err)
 				f.nodes = append(f.nodes, a)

@@ -21,11 +21,6 @@ import (
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// watchProcesses opens the same watcher as cmd/lockerd does.
-func watchProcesses(dead func(pidprobe.Process), warn func(error)) (Processes, error) {
-	return pidprobe.NewWatcher(dead, warn)
-}
-
 // sleeper starts a process that can hold locks. It is killed at the end of the test.
 func sleeper(t testing.TB) (*exec.Cmd, schema.Process) {
 	t.Helper()
@@ -183,9 +178,12 @@ func (m *fakeProcesses) watched() (list []pidprobe.Process) {
 	return list
 }
 
-func (m *fakeProcesses) watcher(dead func(pidprobe.Process)) Processes { return fakeWatcher{m, dead} }
+func (m *fakeProcesses) watcher(dead func(pidprobe.Process)) Processes {
+	return fakeWatcher{fakeProcesses: m, died: dead}
+}
 
 type fakeWatcher struct {
+	PIDsOnly
 	*fakeProcesses
 	died func(pidprobe.Process)
 }

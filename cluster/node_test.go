@@ -38,7 +38,7 @@ func newFarm(t testing.TB, servers int, configure ...func(*Config)) *farm {
 		join = append(join, gossip)
 		f.confs = append(f.confs, Config{
 			Name: fmt.Sprintf("n%d", i+1), Version: "test", DataDir: dir, BootstrapExpect: servers,
-			Gossip: gossip, Processes: watchProcesses, PidstatPort: -1, Logger: testLogger(fmt.Sprintf("n%d", i+1)),
+			Gossip: gossip, Processes: OpenKernel, PidstatPort: -1, Logger: testLogger(fmt.Sprintf("n%d", i+1)),
 		})
 	}
 	for i := range f.confs {

@@ -21,7 +21,6 @@ import (
 // names lead to a loopback address where a pidstatd of the test listens.
 type aliasRemote struct {
 	Remote
-	polls.Listener
 	alias map[string]netip.Addr
 }
 
@@ -53,7 +52,7 @@ func TestPidstatdReportsDeathsWithoutANode(t *testing.T) {
 		c.PidstatPort = port
 		c.Remote = func() (Remote, error) {
 			p, err := polls.NewPidstats(uint16(port), true)
-			return aliasRemote{p, p, map[string]netip.Addr{"far.example": at}}, err
+			return aliasRemote{p, map[string]netip.Addr{"far.example": at}}, err
 		}
 	})
 	n := f.nodes[0]
@@ -123,6 +122,8 @@ type pidQuestion struct {
 }
 
 // Lookup knows the hosts h0 to h255.
+func (*fakeRemote) OnAnswer(func(netip.Addr, int32)) {}
+
 func (e *fakeRemote) Lookup(_ context.Context, host string) ([]netip.Addr, error) {
 	var i byte
 	if _, err := fmt.Sscanf(host, "h%d", &i); err != nil {

@@ -119,7 +119,7 @@ func TestAgentRebootEndsHoldsOfTheOldBoot(t *testing.T) {
 		t.Helper()
 		a, err := Open(t.Context(), Config{
 			Name: "agent", Version: "test", Agent: true, DataDir: dir, machine: &datadir.Machine{Name: "m", Boot: boot},
-			Join: []string{f.confs[0].Gossip}, Gossip: testenv.FreeAddress(t), Processes: watchProcesses, Logger: testLogger("agent"),
+			Join: []string{f.confs[0].Gossip}, Gossip: testenv.FreeAddress(t), Processes: OpenKernel, Logger: testLogger("agent"),
 		})
 		must(t, err)
 		meanwhile(a)

@@ -24,6 +24,7 @@ import (
 
 // fateKernel is one boot of a host. It is the Processes of the host's node.
 type fateKernel struct {
+	liveness.PIDsOnly
 	host      *fateHost
 	boot      ident.Boot
 	booted    time.Time
@@ -146,6 +147,8 @@ func (p *fateProcess) outcome() pidfd.Outcome {
 	}
 	return pidfd.Unclean
 }
+
+func (*fateKernel) KnowsNamespaces() bool { return true }
 
 func (k *fateKernel) Close() error { return nil }
 

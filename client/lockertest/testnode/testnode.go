@@ -19,7 +19,6 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/product"
 	"github.com/lockerd/lockerd/internal/settings/clientconfig"
-	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // stepTime limits the node's start, its end, and each request of this package.
@@ -61,9 +60,7 @@ func (n *Node) start() (err error) {
 		Name: "lockertest", Version: product.Version, Host: client.FQDN(), DataDir: n.dir, LogStore: cluster.LogStoreBolt,
 		Access:  cluster.Access{Break: "any"}, // a test plays all users
 		Clients: []net.Listener{clients}, PeerListener: peers, PidstatPort: -1, Logger: hclog.NewNullLogger(),
-		Processes: func(dead func(pidprobe.Process), warn func(error)) (cluster.Processes, error) {
-			return pidprobe.NewWatcher(dead, warn)
-		},
+		Processes: cluster.OpenKernel,
 	})
 	if err != nil {
 		_, _ = clients.Close(), peers.Close() // Open may have closed them

@@ -65,8 +65,7 @@ func readLineage(p pidprobe.Process) (list []pidprobe.Process) {
 // HoldAbove returns the oldest hold of the outermost ancestor of p that has one, or 0. With orSelf, p counts as its own ancestor.
 // It finds nothing for a process of another host or pid namespace.
 func (l *Watch) HoldAbove(p schema.Process, orSelf bool) schema.Fence {
-	_, isReal := l.procs.(locator)
-	if !isReal || p.Start == 0 || !l.place.Counts(p) || !l.hasHolds() {
+	if !l.Watching() || !l.procs.KnowsNamespaces() || p.Start == 0 || !l.place.Counts(p) || !l.hasHolds() {
 		return 0
 	}
 	above := l.lineages.of(Probed(p))

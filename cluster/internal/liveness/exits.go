@@ -5,7 +5,6 @@ import (
 
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
-	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // This file tells the cluster how the process of a named job has ended: see [schema.NoteExit].
@@ -24,14 +23,6 @@ type Exit interface {
 	Close()
 }
 
-// exitWatcher is an optional part of [Processes].
-type exitWatcher interface {
-	WatchExit(p pidprobe.Process) Exit
-}
-
-// WatchExit implements exitWatcher.
-func (*lingering) WatchExit(p pidprobe.Process) Exit { return pidfd.WatchExit(int(p.PID)) }
-
 // doubtedExit is the Exit of a process that may only have inherited the holder's pid. Its clean end proves nothing.
 type doubtedExit struct{ Exit }
 
@@ -45,16 +36,17 @@ func (e doubtedExit) Outcome(patience time.Duration) pidfd.Outcome {
 
 // watchExit prepares the note for a hold. If its process has yet to be found, rewatchExits does so. Both need l.mu.
 func (l *Watch) watchExit(f schema.Fence) {
-	procs, tells := l.procs.(exitWatcher)
 	w := l.fences[f]
 	switch {
-	case !tells, w == nil, w.dead, l.exits[f] != nil, len(l.exits) >= maxExits:
+	case w == nil, w.dead, l.exits[f] != nil, len(l.exits) >= maxExits:
 	case !w.found:
 		l.exits[f] = nil
-	case w.doubt != "":
-		l.exits[f] = doubtedExit{procs.WatchExit(w.key)}
 	default:
-		l.exits[f] = procs.WatchExit(w.key)
+		exit := l.procs.WatchExit(w.key)
+		if exit != nil && w.doubt != "" {
+			exit = doubtedExit{exit}
+		}
+		l.exits[f] = exit
 	}
 }
 

@@ -8,10 +8,8 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
-	"github.com/lockerd/lockerd/pidprobe"
 )
 
 // This file tells the cluster that only an anchor keeps the hold of a dead process, and whether that process was killed.
@@ -26,25 +24,20 @@ const (
 	lastSignal = 64 // of Linux; no other kernel tells a status
 )
 
-// exitStatus tells the status of one process, as a shell reports it. [pidfd.Exit] implements it.
-type exitStatus interface {
+// An ExitStatus tells the status of one process, as a shell reports it. [pidfd.Exit] implements it.
+type ExitStatus interface {
 	Status(patience time.Duration) (status int, known bool)
 	Close()
 }
 
-// statusWatcher is an optional part of [Processes].
-type statusWatcher interface {
-	watchStatus(p pidprobe.Process) exitStatus
-}
-
-func (*lingering) watchStatus(p pidprobe.Process) exitStatus { return pidfd.WatchExit(int(p.PID)) }
-
 // watchStatus prepares explainAnchored for the process of a hold, if the hold has an anchor. It needs l.mu.
 func (l *Watch) watchStatus(f schema.Fence) {
-	procs, tells := l.procs.(statusWatcher)
 	w := l.fences[f]
-	if tells && l.anchors[f] != nil && w != nil && w.found && !w.dead && l.statuses[w] == nil && len(l.statuses) < maxExits {
-		l.statuses[w] = procs.watchStatus(w.key)
+	if l.anchors[f] != nil && w != nil && w.found && !w.dead && l.statuses[w] == nil && len(l.statuses) < maxExits {
+		status := l.procs.WatchStatus(w.key)
+		if status != nil {
+			l.statuses[w] = status
+		}
 	}
 }
 

@@ -24,7 +24,7 @@ type tellingKernel struct {
 	open        atomic.Int32 // descriptors
 }
 
-func (k *tellingKernel) watchStatus(pidprobe.Process) exitStatus {
+func (k *tellingKernel) WatchStatus(pidprobe.Process) ExitStatus {
 	k.open.Add(1)
 	return toldStatus{k}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // noWatcher notices no deaths. The test reports them itself.
-type noWatcher struct{}
+type noWatcher struct{ PIDsOnly }
 
 func (noWatcher) Identify(p pidprobe.Process) (pidprobe.Process, error) { return p, nil }
 func (noWatcher) Watch(pidprobe.Process) error                          { return nil }
@@ -96,6 +96,8 @@ const (
 	unsure = -1
 	gone   = -2
 )
+
+func (*container) KnowsNamespaces() bool { return true }
 
 func (c *container) Locate(p pidprobe.Process, _ string) (pidprobe.Process, error) {
 	c.mu.Lock()

@@ -72,7 +72,7 @@ func TestAPidOfAContainerIsNotTakenForTheHosts(t *testing.T) {
 
 // aged is a host on which all processes have started at one time.
 type aged struct {
-	starts
+	tableHost
 	began time.Time
 }
 
@@ -80,7 +80,9 @@ func (a aged) YoungerThan(_ pidprobe.Process, d time.Duration) bool { return tim
 
 func TestALaterProcessIsNotTheOneThatWasAskedAbout(t *testing.T) {
 	node := func(began time.Time) Source {
-		return NewLocal("n", onHost, func(func(pidprobe.Process)) (liveness.Processes, error) { return aged{starts{7: 100}, began}, nil })
+		return NewLocal("n", onHost, func(func(pidprobe.Process)) (liveness.Processes, error) {
+			return aged{tableHost{starts: starts{7: 100}}, began}, nil
+		})
 	}
 	for want, offset := range map[string]time.Duration{"7 alive": -time.Second, "7 ended": time.Second} {
 		dispatcherScene(t, want, func(s scripted) {

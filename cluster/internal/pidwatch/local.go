@@ -7,7 +7,6 @@ import (
 	"net"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/internal/host/continued"
@@ -112,32 +111,19 @@ func (l *Local) meansHost(name string) bool {
 	return l.HostsName != "" && (ident.MeansHost(name, l.HostsName) || net.ParseIP(name) != nil)
 }
 
-// These are optional parts of liveness.Processes: see pidprobe.Watcher.
-type (
-	locator interface {
-		Locate(p pidprobe.Process, namespace string) (pidprobe.Process, error)
-	}
-	startClock interface {
-		YoungerThan(p pidprobe.Process, d time.Duration) bool
-	}
-)
-
 // errReused says that the process of a watch has ended, because a later process has its pid.
 var errReused = errors.New("a later process has the pid")
 
 // find returns the process of a watch. The error is pidprobe.ErrDead if no process has the pid, or errReused.
 func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, error) {
 	if born.Container != "" {
-		procs, ok := l.procs.(locator)
-		if !ok || l.container {
+		if !l.procs.KnowsNamespaces() || l.container {
 			return pidprobe.Process{}, errors.New("it cannot look into containers")
 		}
-		return procs.Locate(pidprobe.Process{PID: p.PID, Start: born.Start}, born.Container)
+		return l.procs.Locate(pidprobe.Process{PID: p.PID, Start: born.Start}, born.Container)
 	}
-	_, knowsNamespaces := l.procs.(locator)
-	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID, Bare: knowsNamespaces})
-	clock, timed := l.procs.(startClock)
-	youngerThanWatch := born.Start == 0 && timed && clock.YoungerThan(key, p.Age)
+	key, err := l.procs.Identify(pidprobe.Process{PID: p.PID, Bare: l.procs.KnowsNamespaces()})
+	youngerThanWatch := born.Start == 0 && l.procs.YoungerThan(key, p.Age)
 	if youngerThanWatch || ident.StartsDiffer(born.Start, key.Start) {
 		inJob, doubt := continued.Find(p.PID)
 		if inJob == 0 && doubt == nil {

@@ -21,8 +21,14 @@ const onHost = "/" + ident.HostNamespace
 // starts is a host's process table: the start time for each pid. 0 means that /proc hides the process.
 type starts map[int32]uint64
 
-func (s starts) Identify(p pidprobe.Process) (pidprobe.Process, error) {
-	start, ok := s[p.PID]
+// tableHost is the host with such a table.
+type tableHost struct {
+	liveness.PIDsOnly
+	starts starts
+}
+
+func (h tableHost) Identify(p pidprobe.Process) (pidprobe.Process, error) {
+	start, ok := h.starts[p.PID]
 	switch p.Start = start; {
 	case !ok:
 		return p, pidprobe.ErrDead
@@ -32,12 +38,12 @@ func (s starts) Identify(p pidprobe.Process) (pidprobe.Process, error) {
 	return p, nil
 }
 
-func (starts) Watch(pidprobe.Process) error { return nil }
-func (starts) Unwatch(pidprobe.Process)     {}
-func (starts) Close() error                 { return nil }
+func (tableHost) Watch(pidprobe.Process) error { return nil }
+func (tableHost) Unwatch(pidprobe.Process)     {}
+func (tableHost) Close() error                 { return nil }
 
 func (s starts) local(boot string) *Local {
-	return NewLocal("n", boot, func(func(pidprobe.Process)) (liveness.Processes, error) { return s, nil })
+	return NewLocal("n", boot, func(func(pidprobe.Process)) (liveness.Processes, error) { return tableHost{starts: s}, nil })
 }
 
 func birthOf(start uint64, tag string) string { return birth.Birth{Start: start, Tag: tag}.String() }

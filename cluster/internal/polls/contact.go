@@ -8,12 +8,6 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
-// Listener is an optional part of [Remote]. Without it, no pidstatd counts as answering.
-type Listener interface {
-	// OnAnswer makes Receive call f for every answer, also about a live process.
-	OnAnswer(f func(at netip.Addr, pid int32))
-}
-
 // Contact says whether a host's pidstatd answers. It is zero if the leader does not ask that host.
 type Contact struct {
 	Since time.Time     // when the host came into the list

@@ -122,9 +122,7 @@ func (p *Polls) startLookups(ctx context.Context, run func(func())) {
 			p.failed = true
 			return
 		}
-		if own, ok := r.(Listener); ok {
-			own.OnAnswer(p.noteAnswer)
-		}
+		r.OnAnswer(p.noteAnswer)
 		p.remote = r
 	}
 	for len(p.lookupQueue) > 0 && p.lookups < maxLookups {

@@ -21,6 +21,8 @@ type Remote interface {
 	Ask(ctx context.Context, at netip.Addr, pid int32) error
 	// Receive waits for the next answer that says that a process is dead.
 	Receive(ctx context.Context) (at netip.Addr, pid int32, err error)
+	// OnAnswer makes Receive call f for every answer, also about a live process.
+	OnAnswer(f func(at netip.Addr, pid int32))
 	Close() error
 }
 
@@ -138,7 +140,7 @@ func (p *pidstats) Receive(ctx context.Context) (netip.Addr, int32, error) {
 	}
 }
 
-// OnAnswer implements Listener.
+// OnAnswer implements Remote.
 func (p *pidstats) OnAnswer(f func(netip.Addr, int32)) { p.heard = f }
 
 // Close implements Remote.

@@ -9,6 +9,7 @@ import (
 
 // processes stands for the kernel of a host. A process lives until kill is called.
 type processes struct {
+	cluster.PIDsOnly
 	mu      sync.Mutex
 	killed  map[int32]bool
 	watched map[int32]pidprobe.Process

@@ -17,7 +17,13 @@ func TestOneUnusedWatchLingersAndNoUsedOneEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &lingering{Watcher: w}
+	l := &kernel{Watcher: w}
+	err = l.Watch(p)
+	l.Unwatch(p)
+	if got, _ := w.Len(); got != 0 || err != nil {
+		t.Fatalf("before Linger: got %d watches, error %v, want none", got, err)
+	}
+	l.Linger()
 	for i, step := range []struct {
 		host    string // distinguishes the watches
 		used    bool
