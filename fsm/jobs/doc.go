@@ -11,7 +11,7 @@
 //	book.go      the results, the verdict on an ended hold, and the bound on memory
 //	failures.go  opens and closes failures: remedy.closes decides, and Txn.closeFailures carries that out
 //	             (failures_counted.go has the failures without a ledger)
-//	samejob.go   finds the jobs for which a run counts
+//	samejob.go   finds the jobs for which a run counts: Run.redoes decides, for the schedules too
 //	calls.go     calls that have ended without a run
 //	refusals.go  the failures of refused command lines
 //	dismiss.go   closes failures for a person, and keeps the mutes

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"hash/crc32"
 	"slices"
 	"strings"
@@ -107,6 +108,29 @@ func (r *Run) repeats(earlier *Run) bool {
 	return r.Call.Digest == earlier.Call.Digest && called >= ended
 }
 
+// redoes reports whether the run has done the work of a failure of its user and lock. name is that of the failure's
+// job, and given is false if that name was implied. Without a name, a common program is not enough, because it may
+// have had other arguments.
+func (r *Run) redoes(failure *Run, name string, given bool) bool {
+	if r.Call.Name == "" {
+		return r.repeats(failure)
+	}
+	bothGiven := given && !r.implied
+	return r.Call.Name == name && (bothGiven || r.hasProgramOf(failure))
+}
+
+// Repairs reports whether the success of a hold makes up for a failed run with Once in the history of a lock. The rule is
+// that which closes the run's failure. But a history lacks the times of calls, so only the fences give the order.
+func Repairs(success *schema.Hold, lock string, failed *schema.Run) bool {
+	if !success.Call.Stated() || !failed.Described || failed.UserName() != success.UserName() {
+		return false
+	}
+	run := &Run{Fence: success.Fence, Call: success.Call, Program: success.Command, implied: success.Details().ImpliedName}
+	failure := &Run{Fence: failed.Fence, Call: schema.Call{Digest: failed.Digest}, Program: failed.Program}
+	name := cmp.Or(failed.JobName, lock) // Once implies the name of the lock
+	return run.redoes(failure, name, failed.JobName != "") && remedy{bySuccess, run}.closes(failureOf(failure))
+}
+
 // judgeCall is judge for a hold with a Call. The run counts for the locks of ids. A hold without a command
 // counts only if it opens or closes a failure, or else monitors would expect successes that it never reports.
 func (k *Txn) judgeCall(h *schema.Hold, ids []schema.JobID, run *Run, ranCommand bool) {
@@ -199,15 +223,11 @@ func (k *Txn) closeBySuccess(lock, user string, success *Run) (named schema.JobI
 		k.closeBySuccess(lock, user, former)
 	}
 	named = success.jobOf(lock, user)
-	isSameWork := success.hasProgramOf
 	if named.Name == "" {
-		named, isSameWork = rs.repeatedJob(lock, user, success), success.repeats
+		named = rs.repeatedJob(lock, user, success)
 	}
 	if named.Name != "" {
-		k.closeJob(named, r, func(failure *Run) bool { return !success.implied || isSameWork(failure) })
-	}
-	if other, exists := success.namesake(named); exists {
-		k.closeJob(other, r, isSameWork)
+		k.closeNamed(named, r)
 	}
 	unnamed := schema.JobID{Lock: lock, User: user, Program: success.Program, Call: success.Call.Digest}
 	k.closeUnnamed(unnamed, r)
@@ -228,9 +248,19 @@ func (k *Txn) closeByCleanEnd(lock, user string, run *Run) bool {
 	if job.Name == "" {
 		return k.closeUnnamed(job, r)
 	}
-	closed := k.closeJob(job, r, func(failure *Run) bool { return !run.implied || run.hasProgramOf(failure) })
-	if other, exists := run.namesake(job); exists {
-		closed = k.closeJob(other, r, run.hasProgramOf) || closed
+	return k.closeNamed(job, r)
+}
+
+// closeNamed applies a success or a clean end to a named job, under both of its ids. If the run has no name,
+// job is the result of repeatedJob.
+func (k *Txn) closeNamed(job schema.JobID, r remedy) (closed bool) {
+	closeUnder := func(id schema.JobID) bool {
+		isRepeated := id == job && r.run.Call.Name == "" && !r.run.implied // repeatedJob has compared the calls
+		return k.closeJob(id, r, func(failure *Run) bool { return isRepeated || r.run.redoes(failure, id.Name, id.Program == "") })
+	}
+	closed = closeUnder(job)
+	if other, exists := r.run.namesake(job); exists {
+		closed = closeUnder(other) || closed
 	}
 	return closed
 }
