@@ -42,18 +42,30 @@ func (o *options) allCommands(d *daemons, l *lockerd) (all []*library, versions 
 	} else {
 		fmt.Fprintf(os.Stderr, "versus: flock is left out: %v\n", err)
 	}
+	etcdctl := o.copyEtcdctl(d.dir)
+	if etcdctl == "" {
+		return all, nil, nil
+	}
+	version, addrs, err := o.startPeer(d, etcdPeer)
+	addPeer("etcdctl", etcdctl, "--endpoints", strings.Join(clientPorts(addrs), ","), "lock", "x", "true")
+	return all, []string{version}, err
+}
+
+// copyEtcdctl returns the path of a copy in dir, or "" if etcdctl is left out. It tells the user of a missing program.
+func (o *options) copyEtcdctl(dir string) string {
+	if o.alone {
+		return ""
+	}
 	server := o.peers[etcdPeer.name]
-	etcdctl, err := copyProgram(filepath.Join(filepath.Dir(server), "etcdctl"), d.dir)
+	etcdctl, err := copyProgram(filepath.Join(filepath.Dir(server), "etcdctl"), dir)
 	if err != nil {
-		etcdctl, err = copyProgram("etcdctl", d.dir)
+		etcdctl, err = copyProgram("etcdctl", dir)
 	}
 	if err != nil || server == "" {
 		fmt.Fprintln(os.Stderr, "versus: etcdctl is left out: install it together with etcd, or give the path of etcd with --etcd")
-		return all, nil, nil
+		return ""
 	}
-	version, endpoints, err := o.startPeer(d, etcdPeer)
-	addPeer("etcdctl", etcdctl, "--endpoints", strings.Join(endpoints, ","), "lock", "x", "true")
-	return all, []string{version}, err
+	return etcdctl
 }
 
 // copyProgram returns the path of a copy in dir. The file system of a program changes the cost of its page faults.

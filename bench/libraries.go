@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -35,34 +34,23 @@ type library struct {
 func (l *library) name() string { return l.language + ", " + l.variant }
 
 // compareDrivers measures what a lock costs each contestant. The function contestants starts the other products.
-func (o *options) compareDrivers(ctx context.Context, out io.Writer, contestants func(*daemons, *lockerd) (all []*library, versions []string, err error)) (err error) {
-	d, err := newDaemons(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, d.close()) }()
+func (o *options) compareDrivers(ctx context.Context, out io.Writer, contestants func(*daemons, *lockerd) (all []*library, versions []string, err error)) error {
 	l := &lockerd{name: usualName, program: o.lockerd}
-	err = l.start(ctx, d.dir, o.servers)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, l.Close()) }()
-	all, versions, err := contestants(d, l)
-	if err != nil {
-		return err
-	}
-	if len(o.bursts) > 0 {
-		return o.measureBursts(d.ctx, out, slices.DeleteFunc(all, func(l *library) bool { return l.peer }))
-	}
-	err = o.measureLibraries(d.ctx, all)
-	if d.ctx.Err() != nil {
-		return context.Cause(d.ctx) // a signal has arrived, or a peer's server has exited
-	}
-	if err != nil {
-		return err
-	}
-	products := strings.Join(append([]string{"lockerd"}, versions...), ", ")
-	return printLibraries(out, fmt.Sprintf("%s; servers of each: %d; rounds: %d", products, o.servers, o.rounds), o.clients, all)
+	return o.withCluster(ctx, l, func(d *daemons) error {
+		all, versions, err := contestants(d, l)
+		if err != nil {
+			return err
+		}
+		if len(o.bursts) > 0 {
+			return o.measureBursts(d.ctx, out, slices.DeleteFunc(all, func(l *library) bool { return l.peer }))
+		}
+		err = o.measureLibraries(d.ctx, all)
+		if err != nil {
+			return err
+		}
+		products := strings.Join(append([]string{"lockerd"}, versions...), ", ")
+		return printLibraries(out, fmt.Sprintf("%s; servers of each: %d; rounds: %d", products, o.servers, o.rounds), o.clients, all)
+	})
 }
 
 // allLibraries returns the contestants of --libraries.

@@ -59,6 +59,25 @@ func (l *lockerd) start(ctx context.Context, dir string, servers int) error {
 	return nil
 }
 
+// withCluster starts l, and calls work, which may start peers. It then removes all servers.
+func (o *options) withCluster(ctx context.Context, l *lockerd, work func(*daemons) error) (err error) {
+	d, err := newDaemons(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, d.close()) }()
+	err = l.start(ctx, d.dir, o.servers)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, l.Close()) }()
+	err = work(d)
+	if d.ctx.Err() != nil {
+		return context.Cause(d.ctx) // a signal has arrived, or a peer's server has exited
+	}
+	return err
+}
+
 func writeKey(path string, server keys.Key, role keys.Role) error {
 	key, err := server.For(role)
 	if err != nil {

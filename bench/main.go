@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockerd/lockerd/bench/internal/holders"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -43,6 +44,8 @@ type options struct {
 	bursts    []int  // with libraries: measure bursts of these sizes instead
 	python    string // their interpreter
 	source    string // their source tree
+
+	holders holderOptions
 }
 
 func main() {
@@ -56,6 +59,9 @@ func main() {
 }
 
 func versus(ctx context.Context) error {
+	if holders.IsCommand(os.Args[1:]) {
+		return holders.RunCommand(os.Args[1:])
+	}
 	if os.Getenv(driverVariable) != "" {
 		if len(os.Args) > 1 {
 			return drive(os.Stdin, os.Stdout, func(int) error { return runCommand(ctx, os.Args[1:]) })
@@ -75,6 +81,9 @@ func versus(ctx context.Context) error {
 	}
 	if o.commands {
 		return o.compareDrivers(ctx, os.Stdout, o.allCommands)
+	}
+	if o.holders.chosen() {
+		return o.compareHolders(ctx, os.Stdout)
 	}
 	err = o.run(ctx, os.Stdout)
 	if err == nil && o.baseline != "" && o.servers >= 3 { // fewer servers cannot lose their leader
@@ -106,7 +115,8 @@ func parse(args []string) (*options, error) {
 	f.IntSliceVar(&o.bursts, "bursts", nil, "with --libraries: measure bursts of these `numbers` of calls instead, also with a node 40 ms away")
 	f.StringVar(&o.python, "python", "python3", "with --libraries: the `program` that runs Python")
 	f.StringVar(&o.source, "source", ".", "with --libraries: the `directory` of lockerd's source")
-	f.BoolVar(&o.alone, "alone", false, "with --keyless, --baseline, --libraries or --commands: leave out the other products")
+	o.holders.define(f)
+	f.BoolVar(&o.alone, "alone", false, "with --keyless, --baseline, --libraries, --commands, --counter or --death: leave out the other products")
 	f.StringVar(&o.out, "out", "versus.svg", "write the chart to this `file`")
 	f.StringVar(&o.lockerd, "lockerd", "", "`path` of lockerd (default: beside this program)")
 	for _, p := range peers {
@@ -128,6 +138,13 @@ func parse(args []string) (*options, error) {
 	o.keyless = o.keyless || o.line
 	if o.commands && (o.libraries || o.keyless || o.baseline != "") {
 		return nil, errors.New("--commands excludes --libraries, --keyless, --line and --baseline")
+	}
+	if o.holders.chosen() && (o.commands || o.libraries || o.keyless || o.baseline != "") {
+		return nil, errors.New("--counter and --death exclude --commands, --libraries, --keyless, --line and --baseline")
+	}
+	err := o.holders.complete()
+	if err != nil {
+		return nil, err
 	}
 	if o.commands && !f.Changed("clients") {
 		o.clients = []int{1, 8}
@@ -161,9 +178,9 @@ func (o *options) findPeers() error {
 	if o.servers > 1 && o.peers["redis"] != "" {
 		return errors.New("--redis needs --servers 1: servers of Redis do not agree on their locks")
 	}
-	withItself := o.keyless || o.baseline != "" || o.libraries || o.commands
+	withItself := o.keyless || o.baseline != "" || o.libraries || o.commands || o.holders.chosen()
 	if o.alone && (!withItself || len(o.peers) > 0) {
-		return errors.New("--alone compares lockerd only with itself: give --keyless, --baseline, --libraries or --commands, and no path of another product")
+		return errors.New("--alone compares lockerd only with itself: give --keyless, --baseline, --libraries, --commands, --counter or --death, and no path of another product")
 	}
 	if o.alone || len(o.peers) > 0 {
 		return nil

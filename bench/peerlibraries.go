@@ -8,8 +8,6 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-
-	"github.com/lockerd/lockerd/systest/farm"
 )
 
 // A peerLibrary is the usual client of another product in one language.
@@ -94,11 +92,11 @@ func (o *options) peerLibraries(d *daemons) (all []*library, versions []string, 
 			}
 		}
 		if servers[l.server] == nil {
-			version, ports, err := o.startPeer(d, l.server)
+			version, addrs, err := o.startPeer(d, l.server)
 			if err != nil {
 				return nil, nil, err
 			}
-			servers[l.server] = ports
+			servers[l.server] = clientPorts(addrs)
 			if !slices.Contains(versions, version) {
 				versions = append(versions, version)
 			}
@@ -106,20 +104,4 @@ func (o *options) peerLibraries(d *daemons) (all []*library, versions []string, 
 		all = append(all, &library{language: l.language, variant: l.name, command: slices.Concat(l.command, servers[l.server]), peer: true})
 	}
 	return all, versions, nil
-}
-
-// startPeer starts the servers of another product, and returns their client ports.
-func (o *options) startPeer(d *daemons, p *peer) (version string, ports []string, err error) {
-	addrs, err := farm.Loopback(o.servers)
-	if err != nil {
-		return "", nil, err
-	}
-	version, _, err = p.start(d, o.peers[p.name], addrs)
-	if err != nil {
-		return "", nil, fmt.Errorf("cannot start %s: %w", p.name, err)
-	}
-	for _, a := range addrs {
-		ports = append(ports, a.Client())
-	}
-	return version, ports, nil
 }

@@ -49,6 +49,26 @@ func (p *peer) find() (path string, err error) {
 	return "", fmt.Errorf("cannot find %s: %w; install %s, or give its path with --%s", p.name, err, p.install, p.name)
 }
 
+// startPeer starts the servers of another product.
+func (o *options) startPeer(d *daemons, p *peer) (version string, addrs []farm.Address, err error) {
+	addrs, err = farm.Loopback(o.servers)
+	if err != nil {
+		return "", nil, err
+	}
+	version, _, err = p.start(d, o.peers[p.name], addrs)
+	if err != nil {
+		return "", nil, fmt.Errorf("cannot start %s: %w", p.name, err)
+	}
+	return version, addrs, nil
+}
+
+func clientPorts(addrs []farm.Address) (ports []string) {
+	for _, a := range addrs {
+		ports = append(ports, a.Client())
+	}
+	return ports
+}
+
 // daemons are the running servers of all peers.
 type daemons struct {
 	ctx     context.Context // canceled when any server exits, or when this program gets a signal

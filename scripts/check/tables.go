@@ -13,6 +13,7 @@ var portedPrograms = []string{"cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cm
 // the files that it names in full. Without an entry, its tests run for every change, and
 // TestTablesFitTheCheckout fails.
 var hiddenInputs = map[string]string{
+	"bench/holders_test.go":                             "cmd/lockerd cmd/lockersh",
 	"bench/libraries_test.go":                           "client/python client/node client/java",
 	"cluster/internal/adminhttp/deploy_test.go":         "",
 	"cluster/internal/console/browsertest/desk_test.go": "cmd/lockerd cmd/lockctl cmd/lockersh",
@@ -22,7 +23,6 @@ var hiddenInputs = map[string]string{
 	"internal/host/netfs/netfs_test.go":                 "",
 	"internal/test/testenv/programs.go":                 "cmd/uriexec",
 	"jepsen/cmd/jx/run.go":                              "",
-	"jepsen/cmd/jx/versus.go":                           "",
 	"jepsen/mistakes/build_test.go":                     "",
 	"jepsen/overlay/overlay.go":                         "",
 	"jepsen/overlay/overlay_test.go":                    "",

@@ -1,4 +1,4 @@
-package versus
+package holders
 
 import (
 	"time"

@@ -1,4 +1,4 @@
-package versus
+package holders
 
 import (
 	"bufio"
@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -16,15 +17,24 @@ import (
 // A lock client (lockersh or etcdctl) runs this same program as its command under the lock, with
 // one of these words as the first argument. The command talks to the test over a socket, line by line.
 const (
-	IncrementCommand = "versus-increment" // arguments: SOCKET FILE
-	HoldCommand      = "versus-hold"      // arguments: SOCKET
-	StampCommand     = "versus-stamp"     // arguments: SOCKET PID
+	incrementCommand = "versus-increment" // arguments: SOCKET FILE
+	holdCommand      = "versus-hold"      // arguments: SOCKET
+	stampCommand     = "versus-stamp"     // arguments: SOCKET PID
 )
+
+var commands = map[string]func(args []string) error{incrementCommand: increment, holdCommand: hold, stampCommand: stamp}
+
+// IsCommand reports whether a lock client has started this program, which must then call [RunCommand].
+// args are the program's arguments, without its name.
+func IsCommand(args []string) bool { return len(args) > 0 && commands[args[0]] != nil }
+
+// RunCommand runs the command under the lock.
+func RunCommand(args []string) error { return commands[args[0]](args[1:]) }
 
 // commandTime limits how long the connection between a command and the test may last.
 const commandTime = 10 * time.Minute
 
-var errArguments = errors.New("this command is for lock clients that jx versus starts")
+var errArguments = errors.New("this command is for lock clients that versus starts")
 
 // dialTest connects the command with the test.
 func dialTest(socket string) (net.Conn, *bufio.Reader, error) {
@@ -36,9 +46,9 @@ func dialTest(socket string) (net.Conn, *bufio.Reader, error) {
 	return c, bufio.NewReader(c), nil
 }
 
-// Increment reads the number in the file and reports it. When the test answers, Increment
+// increment reads the number in the file and reports it. When the test answers, increment
 // writes the next number.
-func Increment(args []string) error {
+func increment(args []string) error {
 	if len(args) != 2 {
 		return errArguments
 	}
@@ -79,8 +89,8 @@ func writeNumber(path string, n int) error {
 	return os.Rename(next, path)
 }
 
-// Hold reports its pid, and runs until the test closes the connection.
-func Hold(args []string) error {
+// hold reports its pid, and runs until the test closes the connection.
+func hold(args []string) error {
 	if len(args) != 1 {
 		return errArguments
 	}
@@ -97,9 +107,9 @@ func Hold(args []string) error {
 	return err
 }
 
-// Stamp reports when it began to run, and whether the previous holder's command (PID) was still
+// stamp reports when it began to run, and whether the previous holder's command (PID) was still
 // running at that moment.
-func Stamp(args []string) error {
+func stamp(args []string) error {
 	now := monotonic()
 	if len(args) != 2 {
 		return errArguments
@@ -131,12 +141,11 @@ func parseLine(line, word string, values ...any) error {
 	return fmt.Errorf("a command sent %q, want %q and %d values", line, word, len(values))
 }
 
-// listener accepts commands at an abstract socket address, which belongs to the network
-// namespace.
+// listener accepts commands at a socket in the directory of the test.
 type listener struct{ *net.UnixListener }
 
-func listen(name string) (listener, error) {
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: "@" + name, Net: "unix"})
+func listen(dir, name string) (listener, error) {
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(dir, name), Net: "unix"})
 	if err != nil {
 		return listener{}, fmt.Errorf("listen for commands: %w", err)
 	}

@@ -1,4 +1,4 @@
-package versus
+package holders
 
 import (
 	"bufio"
@@ -110,10 +110,10 @@ type counting struct {
 }
 
 // count runs the test once.
-func (t Counter) count(ctx context.Context, p Programs, l *locker, dir string, pauses int) (Count, error) {
+func (t Counter) count(ctx context.Context, s Setup, l *locker, pauses int) (Count, error) {
 	c := &counting{
-		Counter: t, l: l, dir: dir, at: stopPoints(t.Processes*t.Times, pauses),
-		file:  filepath.Join(dir, fmt.Sprintf("number-%d", pauses)),
+		Counter: t, l: l, dir: s.Dir, at: stopPoints(t.Processes*t.Times, pauses),
+		file:  filepath.Join(s.Dir, "number"),
 		limit: clientTime + time.Duration(pauses)*t.Pause,
 	}
 	if err := writeNumber(c.file, 0); err != nil {
@@ -125,7 +125,7 @@ func (t Counter) count(ctx context.Context, p Programs, l *locker, dir string, p
 	var all sync.WaitGroup
 	for i := range t.Processes {
 		all.Go(func() {
-			if err := c.process(ctx, p.Self, i); err != nil {
+			if err := c.process(ctx, s.Self, i); err != nil {
 				cancel(err)
 			}
 		})
@@ -145,13 +145,13 @@ func (t Counter) count(ctx context.Context, p Programs, l *locker, dir string, p
 
 // process adds 1 again and again, each time with a new lock client.
 func (c *counting) process(ctx context.Context, self string, i int) error {
-	ln, err := listen(fmt.Sprintf("jx-versus-%d", i))
+	ln, err := listen(c.dir, fmt.Sprint("process-", i))
 	if err != nil {
 		return err
 	}
 	defer ln.Close()
 	for range c.Times {
-		lc, err := c.l.run(c.dir, i, "counter", self, IncrementCommand, ln.name(), c.file)
+		lc, err := c.l.run(c.dir, i, "counter", self, incrementCommand, ln.name(), c.file)
 		if err != nil {
 			return err
 		}
@@ -185,14 +185,15 @@ func (c *counting) increment(ctx context.Context, ln listener, lc *client) error
 		return err
 	}
 	if c.stopsHere() {
-		if err := stopAll(lc.pid()); err != nil {
+		err := lc.stop()
+		if err != nil {
 			return err
 		}
 		// The test sends "write" while the command is stopped. So the command writes as soon
 		// as the pause ends.
 		fmt.Fprintln(conn, "write")
 		_ = ctxtime.Sleep(ctx, c.Pause)
-		continueAll(lc.pid())
+		lc.resume()
 	} else {
 		fmt.Fprintln(conn, "write")
 	}
@@ -226,44 +227,40 @@ func (c *counting) stopsHere() bool {
 	return false
 }
 
-// Run runs the test with every installed locker, one after the other.
-func (t Counter) Run(ctx context.Context, p Programs) (CounterReport, error) {
-	r := CounterReport{Counter: t, Machine: machine(p.Dir)}
-	systems := []func(dir string) *locker{
-		func(string) *locker { return unlocked() },
-		func(dir string) *locker { return lockersh(p, dir) },
-		func(dir string) *locker { return leased(p, dir, t.TTL) },
+// Run runs the test with every locker, one after the other.
+func (t Counter) Run(ctx context.Context, s Setup) (CounterReport, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.limit())
+	defer cancel()
+	r := CounterReport{Counter: t, Machine: machine()}
+	lockers := []*locker{unlocked(), lockersh(s.Lockerd), leased(s.Lockerd, t.TTL)}
+	if s.Etcd != nil {
+		lockers = append(lockers, etcd(s.Etcd, t.TTL))
 	}
-	if p.installed() {
-		systems = append(systems, func(dir string) *locker { return etcd(p, dir, t.TTL) })
-	}
-	for i, system := range systems {
-		dir, err := p.makeDir(fmt.Sprint("system-", i))
-		if err != nil {
-			return r, err
-		}
-		c, err := t.column(ctx, p, system(dir), dir)
+	for _, l := range lockers {
+		c, err := t.column(ctx, s, l)
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", c.Title, err)
 		}
 		r.Columns = append(r.Columns, c)
 	}
-	if !p.installed() {
-		r.Columns = append(r.Columns, CounterColumn{Title: etcdTitle(t.TTL), Missing: notInstalled})
+	if s.Etcd == nil {
+		r.Columns = append(r.Columns, CounterColumn{Title: etcdTitle(t.TTL), Missing: leftOut})
 	}
 	return r, nil
 }
 
-func (t Counter) column(ctx context.Context, p Programs, l *locker, dir string) (c CounterColumn, err error) {
+// limit is an upper bound for the duration of the whole test.
+func (t Counter) limit() time.Duration {
+	const lockers = 4
+	return lockers * (2*clientTime + time.Duration(t.Processes*t.Times)*time.Second + time.Duration(t.Pauses)*t.Pause)
+}
+
+func (t Counter) column(ctx context.Context, s Setup, l *locker) (c CounterColumn, err error) {
 	c = CounterColumn{Title: l.title, About: l.about}
-	defer l.stop()
-	if err := l.start(ctx); err != nil {
+	if c.Control, err = t.count(ctx, s, l, 0); err != nil || t.Pauses == 0 {
 		return c, err
 	}
-	if c.Control, err = t.count(ctx, p, l, dir, 0); err != nil || t.Pauses == 0 {
-		return c, err
-	}
-	paused, err := t.count(ctx, p, l, dir, t.Pauses)
+	paused, err := t.count(ctx, s, l, t.Pauses)
 	c.Paused = &paused
 	return c, err
 }

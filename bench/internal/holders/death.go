@@ -1,10 +1,11 @@
-package versus
+package holders
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"time"
 
@@ -33,14 +34,14 @@ func (t Death) Validate() error {
 
 // victim says which of a holder's processes are killed.
 type victim struct {
-	name string
-	of   func(client, command int, family []int) []int
+	name     string
+	includes func(pid, client, command int) bool
 }
 
 var victims = []victim{
-	{"command and lock client", func(_, _ int, family []int) []int { return family }},
-	{"lock client alone", func(client, _ int, _ []int) []int { return []int{client} }},
-	{"command alone", func(_, command int, _ []int) []int { return []int{command} }},
+	{"command and lock client", func(_, _, _ int) bool { return true }},
+	{"lock client alone", func(pid, client, _ int) bool { return pid == client }},
+	{"command alone", func(pid, _, command int) bool { return pid == command }},
 }
 
 // Spread summarizes the measured times of several deaths, in milliseconds.
@@ -68,48 +69,45 @@ func spread(all []time.Duration) Spread {
 
 func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
-// Run runs the test with every installed locker, one after the other.
-func (t Death) Run(ctx context.Context, p Programs) (DeathReport, error) {
-	r := DeathReport{Death: t, Machine: machine(p.Dir)}
-	type system struct {
-		lease time.Duration
-		start func(dir string) *locker
+// Run runs the test with every locker, one after the other.
+func (t Death) Run(ctx context.Context, s Setup) (DeathReport, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.limit())
+	defer cancel()
+	r := DeathReport{Death: t, Machine: machine()}
+	ours, err := t.system(ctx, s, lockersh(s.Lockerd), t.TTLs[0])
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", ours.Title, err)
 	}
-	systems := []system{{t.TTLs[0], func(dir string) *locker { return lockersh(p, dir) }}}
+	r.Systems = append(r.Systems, ours)
 	for _, ttl := range t.TTLs {
-		if !p.installed() {
-			r.Systems = append(r.Systems, DeathSystem{Title: etcdTitle(ttl), Missing: notInstalled})
-			continue
+		d := DeathSystem{Title: etcdTitle(ttl), Missing: leftOut}
+		if s.Etcd != nil {
+			d, err = t.system(ctx, s, etcd(s.Etcd, ttl), ttl)
 		}
-		systems = append(systems, system{ttl, func(dir string) *locker { return etcd(p, dir, ttl) }})
-	}
-	var measured []DeathSystem
-	for i, s := range systems {
-		dir, err := p.makeDir(fmt.Sprint("system-", i))
-		if err != nil {
-			return r, err
-		}
-		d, err := t.system(ctx, p, s.start(dir), dir, s.lease)
 		if err != nil {
 			return r, fmt.Errorf("%s: %w", d.Title, err)
 		}
-		measured = append(measured, d)
+		r.Systems = append(r.Systems, d)
 	}
-	r.Systems = append(measured, r.Systems...)
 	return r, nil
 }
 
-func (t Death) system(ctx context.Context, p Programs, l *locker, dir string, lease time.Duration) (DeathSystem, error) {
-	d := DeathSystem{Title: l.title, About: l.about}
-	defer l.stop()
-	if err := l.start(ctx); err != nil {
-		return d, err
+// limit is an upper bound for the duration of the whole test.
+func (t Death) limit() time.Duration {
+	each := clientTime
+	for _, ttl := range t.TTLs {
+		each += clientTime + 2*ttl
 	}
+	return time.Duration(t.Runs*len(victims)) * each
+}
+
+func (t Death) system(ctx context.Context, s Setup, l *locker, lease time.Duration) (DeathSystem, error) {
+	d := DeathSystem{Title: l.title, About: l.about}
 	for _, v := range victims {
 		var all []time.Duration
 		beside := 0
 		for i := range t.Runs {
-			x := death{Programs: p, l: l, dir: dir, from: i, lock: fmt.Sprintf("%c-%d", v.name[0], len(d.Rows)*t.Runs+i), lease: lease}
+			x := death{Setup: s, l: l, from: i, lock: fmt.Sprintf("%c-%d", v.name[0], len(d.Rows)*t.Runs+i), lease: lease}
 			took, still, err := x.measure(ctx, v)
 			if ctx.Err() != nil {
 				return d, context.Cause(ctx)
@@ -122,18 +120,17 @@ func (t Death) system(ctx context.Context, p Programs, l *locker, dir string, le
 				beside++
 			}
 		}
-		s := spread(all)
-		s.Beside = beside
-		d.Rows = append(d.Rows, s)
+		row := spread(all)
+		row.Beside = beside
+		d.Rows = append(d.Rows, row)
 	}
 	return d, nil
 }
 
 // death is one run of Death.
 type death struct {
-	Programs
+	Setup
 	l     *locker
-	dir   string
 	from  int // index of the server that the holder asks first
 	lock  string
 	lease time.Duration
@@ -142,30 +139,25 @@ type death struct {
 // measure kills a holder while another client waits for its lock. It returns the time until the
 // waiter's command began, and whether the holder's command was still running then.
 func (x death) measure(ctx context.Context, v victim) (took time.Duration, beside bool, err error) {
-	holders, err := listen("jx-versus-holder")
+	holders, err := listen(x.Dir, "holder")
 	if err != nil {
 		return 0, false, err
 	}
 	defer holders.Close()
-	nexts, err := listen("jx-versus-next")
+	nexts, err := listen(x.Dir, "next")
 	if err != nil {
 		return 0, false, err
 	}
 	defer nexts.Close()
 
-	holder, err := x.l.run(x.dir, x.from, x.lock, x.Self, HoldCommand, holders.name())
+	holder, err := x.l.run(x.Dir, x.from, x.lock, x.Self, holdCommand, holders.name())
 	if err != nil {
 		return 0, false, err
 	}
-	var dead []int // all processes of the holder, except the lock client
+	var family []*os.Process // of the holder, before the kill
 	defer func() {
-		dead = append(dead, family(holder.pid())[1:]...)
-		if !holder.hasEnded() {
-			kill(holder.pid())
-		}
-		kill(dead...)
+		kill(append(holder.family(), family...))
 		<-holder.ended
-		reap(dead)
 	}()
 	conn, said, err := holders.accept(ctx, holder, clientTime)
 	if err != nil {
@@ -177,7 +169,7 @@ func (x death) measure(ctx context.Context, v victim) (took time.Duration, besid
 		return 0, false, err
 	}
 
-	next, err := x.l.run(x.dir, x.from+1, x.lock, x.Self, StampCommand, nexts.name(), fmt.Sprint(command))
+	next, err := x.l.run(x.Dir, x.from+1, x.lock, x.Self, stampCommand, nexts.name(), fmt.Sprint(command))
 	if err != nil {
 		return 0, false, err
 	}
@@ -195,11 +187,13 @@ func (x death) measure(ctx context.Context, v victim) (took time.Duration, besid
 	if ctxtime.Sleep(ctx, rand.N(x.lease/3)) != nil {
 		return 0, false, context.Cause(ctx)
 	}
-	all := family(holder.pid())
-	dead = all[1:]
-	victims := v.of(holder.pid(), command, all)
+	family = holder.family()
+	doomed := slices.DeleteFunc(slices.Clone(family), func(p *os.Process) bool { return !v.includes(p.Pid, holder.cmd.Process.Pid, command) })
+	if len(doomed) == 0 {
+		return 0, false, errors.New("the holder ended before it was killed")
+	}
 	began := monotonic()
-	kill(victims...)
+	kill(doomed)
 
 	after, told, err := nexts.accept(ctx, next, clientTime+2*x.lease)
 	if err != nil {

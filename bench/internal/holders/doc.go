@@ -1,6 +1,6 @@
-// Package versus compares lockersh with "etcdctl lock" in two tests. It runs a lockerd cluster and
-// an etcd cluster, one after the other, on the same machine and the same disk. It runs the programs
-// of the two systems, and uses none of their Go packages.
+// Package holders compares lockersh with "etcdctl lock" in two tests, which stop and kill the holders
+// of a lock. The caller starts the clusters. The tests run the programs of the two systems, and use
+// none of their Go packages.
 //
 // In this package, a "lock client" is a lockersh or etcdctl process, and its "command" is the
 // program that it runs under the lock. A "locker" is one system under test: a kind of lock client,
@@ -16,10 +16,10 @@
 //
 // Invariants:
 //
-//   - Everything runs in one pid namespace and one network namespace, which end with this
-//     process.
+//   - Only lock clients and their descendants get signals. The tests name them by pidfd where
+//     the kernel has that, so a signal cannot reach a later process with the same pid.
 //   - All times come from CLOCK_MONOTONIC. [Death] measures from just before it kills the holder
 //     to the very start of the next command.
 //   - A test passes only if it has measured something, and could have found a fault. For
 //     example, the processes of [Counter] must lose additions when they use no lock.
-package versus
+package holders

@@ -1,54 +1,29 @@
-package versus
+package holders
 
 import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/lockerd/lockerd/jepsen/internal/proc"
 )
 
-// installed says whether etcd and etcdctl are there to compare with.
-func (p Programs) installed() bool { return p.Etcd != "" && p.Etcdctl != "" }
-
-// etcd returns a locker that uses etcdctl and a cluster of etcd servers. Only the servers' names,
-// addresses and data directories differ from the defaults.
-func etcd(p Programs, dir string, ttl time.Duration) *locker {
-	l := &locker{title: etcdTitle(ttl)}
-	l.about = fmt.Sprintf("%s: %d servers with default options; etcdctl keeps its lease alive as long as etcdctl itself runs", version(p.Etcd, "--version"), nodes)
-	var cluster []string
-	for i := range nodes {
-		cluster = append(cluster, fmt.Sprintf("n%d=http://%s:2380", i+1, address(i)))
-	}
-	for i := range nodes {
-		clients, peers, name := "http://"+address(i)+":2379", "http://"+address(i)+":2380", fmt.Sprintf("n%d", i+1)
-		l.servers = append(l.servers, &proc.Proc{
-			Name: "etcd " + name, Path: p.Etcd, Log: filepath.Join(dir, name+".log"),
-			Args: []string{
-				"--name", name, "--data-dir", filepath.Join(dir, name),
-				"--listen-client-urls", clients, "--advertise-client-urls", clients,
-				"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-				"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-state", "new",
-			},
-		})
-		l.ready = append(l.ready, clients+"/health")
-	}
+// etcd returns a locker that uses etcdctl.
+func etcd(c *Cluster, ttl time.Duration) *locker {
+	l := &locker{title: etcdTitle(ttl), about: c.about() + "; etcdctl keeps its lease alive as long as etcdctl itself runs"}
 	l.command = func(from int, lock string, command ...string) invocation {
 		var endpoints []string
-		for _, a := range rotated(from) {
-			endpoints = append(endpoints, a+":2379")
+		for _, a := range c.rotated(from) {
+			endpoints = append(endpoints, a.Client())
 		}
-		args := []string{p.Etcdctl, "--endpoints=" + strings.Join(endpoints, ","), "lock", fmt.Sprintf("--ttl=%d", seconds(ttl)), lock, "--"}
+		args := []string{c.Client, "--endpoints=" + strings.Join(endpoints, ","), "lock", fmt.Sprintf("--ttl=%d", seconds(ttl)), lock, "--"}
 		return invocation{args: append(args, command...), env: []string{"ETCDCTL_API=3"}}
 	}
 	l.waiters = func(ctx context.Context, lock string) (int, error) {
 		// Each client has a key under the lock's name. The oldest key has the lock.
-		b, err := ask(ctx, "POST", "http://"+address(0)+":2379/v3/kv/range", etcdRange(lock))
+		b, err := ask(ctx, "POST", "http://"+c.Servers[0].Client()+"/v3/kv/range", etcdRange(lock))
 		if err != nil {
 			return 0, err
 		}

@@ -1,14 +1,13 @@
-package versus
+package holders
 
 import (
 	"cmp"
 	"fmt"
 	"io"
 	"strings"
-	"time"
 )
 
-const notInstalled = "not installed"
+const leftOut = "left out"
 
 // CounterReport is the result of Counter.
 type CounterReport struct {
@@ -229,7 +228,7 @@ func (r DeathReport) Print(w io.Writer) error {
 	fmt.Fprintf(w, "  %s\n", r.Machine)
 	_, why := r.Verdict()
 	_, err := fmt.Fprintf(w, `
-The holder asks one server, and the next client asks another. All servers run on this
+The holder asks one server, and the next client asks the next one. All servers run on this
 host, so lockerd sees the end of the holder's process. It cannot see that on a host that
 is down: there, a lock of lockersh stays held until lockctl forget, unless it has
 --failover or --lease.
@@ -257,19 +256,4 @@ func (r DeathReport) ratios() []string {
 		}
 	}
 	return lines
-}
-
-// Time is an upper bound for the duration of the whole test.
-func (t Counter) Time() time.Duration {
-	systems, runs := 4, time.Duration(t.Processes*t.Times)
-	return time.Duration(systems) * (startTime + 2*clientTime + runs*time.Second + time.Duration(t.Pauses)*t.Pause)
-}
-
-// Time is an upper bound for the duration of the whole test.
-func (t Death) Time() time.Duration {
-	all := startTime + time.Duration(t.Runs*len(victims))*clientTime
-	for _, ttl := range t.TTLs {
-		all += startTime + time.Duration(t.Runs*len(victims))*(clientTime+2*ttl)
-	}
-	return all
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/lockerd/lockerd/internal/settings/flaghelp"
-	"github.com/lockerd/lockerd/jepsen/internal/versus"
 	"github.com/lockerd/lockerd/jepsen/internal/workload"
 )
 
@@ -39,7 +38,6 @@ Usage: jx COMMAND [OPTION]...
   check      judge stored runs again
   replay     repeat a stored run with the same seed and schedule
   selftest   build servers with deliberate faults; each fault must be found
-  versus     compare lockersh with etcdctl lock: lost updates, killed holders
   serve      browse the stored runs
   table      print stored runs as a table, in Markdown
   sweep      remove what killed runs have left behind
@@ -65,18 +63,13 @@ type command func(ctx context.Context, args []string, out io.Writer) (int, error
 
 var commands = map[string]command{
 	"run": cmdRun, "ci": cmdCI, "all": cmdAll, "soak": cmdSoak, "check": cmdCheck, "replay": cmdReplay,
-	"selftest": cmdSelftest, "versus": cmdVersus, "serve": cmdServe, "table": cmdTable, "sweep": cmdSweep,
-	"list": cmdList,
+	"selftest": cmdSelftest, "serve": cmdServe, "table": cmdTable, "sweep": cmdSweep, "list": cmdList,
 
 	// These commands are not for users: jx starts them itself, directly or through a lock client.
-	insideCommand:           cmdInside,
-	versusInside:            cmdVersusInside,
-	workload.HolderCommand:  helperCommand(workload.Holder),
-	workload.ProberCommand:  helperCommand(workload.Prober),
-	workload.RelayCommand:   helperCommand(workload.Relay),
-	versus.IncrementCommand: versusCommand(versus.Increment),
-	versus.HoldCommand:      versusCommand(versus.Hold),
-	versus.StampCommand:     versusCommand(versus.Stamp),
+	insideCommand:          cmdInside,
+	workload.HolderCommand: helperCommand(workload.Holder),
+	workload.ProberCommand: helperCommand(workload.Prober),
+	workload.RelayCommand:  helperCommand(workload.Relay),
 }
 
 func main() {

@@ -18,7 +18,7 @@ import (
 	"github.com/lockerd/lockerd/jepsen/internal/run"
 )
 
-// longestBuild is the age at which jx sweep takes the temporary directory of a build or of jx versus
+// longestBuild is the age at which jx sweep takes the temporary directory of a build
 // for abandoned, and removes it with all its files. The age counts from the directory's last change.
 const longestBuild = time.Hour
 
@@ -139,7 +139,7 @@ func cmdSweep(_ context.Context, args []string, out io.Writer) (int, error) {
 		// program's files are safe.
 		remove := os.Remove
 		name := filepath.Base(dir)
-		if (strings.HasPrefix(name, buildPrefix) || strings.HasPrefix(name, versusPrefix)) && time.Since(info.ModTime()) > longestBuild {
+		if strings.HasPrefix(name, buildPrefix) && time.Since(info.ModTime()) > longestBuild {
 			remove = os.RemoveAll
 		}
 		if remove(dir) == nil {

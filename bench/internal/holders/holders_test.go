@@ -1,4 +1,4 @@
-package versus
+package holders
 
 import (
 	"bytes"
@@ -8,37 +8,6 @@ import (
 	"testing"
 	"time"
 )
-
-func TestParseStat(t *testing.T) {
-	for _, c := range []struct {
-		stat   string
-		state  byte
-		parent int
-		ok     bool
-	}{
-		{"42 (sleep) S 7 42 42 0", 'S', 7, true},
-		{"42 (a) T (b) Z 9) T 8 1 1", 'T', 8, true},
-		{"42 (gone) Z 1", 'Z', 1, true},
-		{"42 (cut", 0, 0, false},
-		{"42 (cut) S", 0, 0, false},
-		{"42 (odd) S x 1", 'S', 0, false},
-		{"", 0, 0, false},
-	} {
-		state, parent, ok := parseStat([]byte(c.stat))
-		if state != c.state || parent != c.parent || ok != c.ok {
-			t.Errorf("%q: %c %d %v, want %c %d %v", c.stat, state, parent, ok, c.state, c.parent, c.ok)
-		}
-	}
-}
-
-func TestFamilyIsTheProcessAndItsDescendants(t *testing.T) {
-	parents := map[int]int{0: 0, 1: 0, 10: 1, 11: 10, 12: 10, 13: 12, 9: 11, 20: 1, 21: 20}
-	for root, want := range map[int][]int{10: {10, 11, 12, 9, 13}, 21: {21}, 99: {99}} {
-		if got := descend(root, parents); !slices.Equal(got, want) {
-			t.Errorf("family of %d: %v, want %v", root, got, want)
-		}
-	}
-}
 
 func TestWaitersAreCounted(t *testing.T) {
 	lockerd := `{"holds":[{"locks":["a"]}],"waiters":[{"locks":["a"]},{"locks":["b"]},{"locks":["c","a"]}]}`
@@ -181,7 +150,7 @@ func TestTablesAreAligned(t *testing.T) {
 		Counter: Counter{Processes: 8, Times: 5, Pauses: 2, Pause: 6 * time.Second},
 		Columns: []CounterColumn{
 			column("no lock", control, control), column("lockersh", full, full),
-			{Title: "etcdctl lock --ttl 2", Missing: notInstalled},
+			{Title: "etcdctl lock --ttl 2", Missing: leftOut},
 		},
 	}
 	var out bytes.Buffer
@@ -191,13 +160,13 @@ func TestTablesAreAligned(t *testing.T) {
 	const wantCounter = `
                            no lock  lockersh  etcdctl lock --ttl 2
 holders stopped: none
-  increments                    40        40         not installed
-  number in the file            17        40         not installed
-  lost updates                  23         0         not installed
-  commands failed                0         0         not installed
-  seconds                      0.5       2.8         not installed
+  increments                    40        40              left out
+  number in the file            17        40              left out
+  lost updates                  23         0              left out
+  commands failed                0         0              left out
+  seconds                      0.5       2.8              left out
 holders stopped for 6s: 2
-  increments                    40        40         not installed
+  increments                    40        40              left out
 `
 	if !strings.Contains(out.String(), wantCounter) {
 		t.Errorf("got\n%s\nwant in it\n%s", out.String(), wantCounter)
