@@ -185,15 +185,15 @@ func (c *counting) increment(ctx context.Context, ln listener, lc *client) error
 		return err
 	}
 	if c.stopsHere() {
-		err := lc.stop()
+		err := lc.pause(func() {
+			// The test sends "write" while the command is stopped. So the command writes as soon
+			// as the pause ends.
+			fmt.Fprintln(conn, "write")
+			_ = ctxtime.Sleep(ctx, c.Pause)
+		})
 		if err != nil {
 			return err
 		}
-		// The test sends "write" while the command is stopped. So the command writes as soon
-		// as the pause ends.
-		fmt.Fprintln(conn, "write")
-		_ = ctxtime.Sleep(ctx, c.Pause)
-		lc.resume()
 	} else {
 		fmt.Fprintln(conn, "write")
 	}

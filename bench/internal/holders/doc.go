@@ -16,8 +16,9 @@
 //
 // Invariants:
 //
-//   - Only lock clients and their descendants get signals. The tests name them by pidfd where
-//     the kernel has that, so a signal cannot reach a later process with the same pid.
+//   - Only lock clients and their descendants get signals. SIGSTOP and SIGKILL go through a pidfd
+//     where the kernel has that, so they cannot reach a later process with the same pid.
+//   - No process stays stopped, however this one ends.
 //   - All times come from CLOCK_MONOTONIC. [Death] measures from just before it kills the holder
 //     to the very start of the next command.
 //   - A test passes only if it has measured something, and could have found a fault. For

@@ -3,8 +3,9 @@ package holders
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
-	"slices"
+	"os/exec"
 	"strings"
 	"syscall"
 	"time"
@@ -51,15 +52,18 @@ func (c *client) family() []*os.Process {
 }
 
 // stop stops a lock client and all its descendants. The lock client is stopped first, so that it
-// cannot react to the stop of its command. stop returns when no thread of these processes runs any
-// more.
-func (c *client) stop() error {
+// cannot react to the stop of its command. stop writes each pid to the list before it sends the
+// signal, and returns when no thread of these processes runs any more.
+func (c *client) stop(list io.Writer) error {
 	sent := map[int]bool{}
 	for end := time.Now().Add(stopWait); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		moving := false
 		for _, p := range c.family() {
 			if !sent[p.Pid] {
-				err := p.Signal(syscall.SIGSTOP)
+				_, err := fmt.Fprintln(list, p.Pid)
+				if err == nil {
+					err = p.Signal(syscall.SIGSTOP)
+				}
 				if err != nil && !errors.Is(err, os.ErrProcessDone) {
 					return fmt.Errorf("stop process %d: %w", p.Pid, err)
 				}
@@ -74,11 +78,26 @@ func (c *client) stop() error {
 	return fmt.Errorf("process %d and its children did not stop within %v", c.cmd.Process.Pid, stopWait)
 }
 
-// resume undoes stop. It continues children first, so that no lock client sees its command stopped.
-func (c *client) resume() {
-	for _, p := range slices.Backward(c.family()) {
-		_ = p.Signal(syscall.SIGCONT) // the process may have ended
+// pause stops a lock client and all its descendants, calls meanwhile, and lets them continue.
+func (c *client) pause(meanwhile func()) error {
+	// A shell sends SIGCONT when its input ends. So no process stays stopped, even if this one is killed.
+	shell := exec.Command("/bin/sh", "-c", `while read -r pid; do all="$pid $all"; done; kill -CONT $all`)
+	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	stopped, err := shell.StdinPipe()
+	if err == nil {
+		err = shell.Start()
 	}
+	if err != nil {
+		return err
+	}
+	err = c.stop(stopped)
+	if err == nil {
+		meanwhile()
+	}
+	// The shell continues children first, so that no lock client sees its command stopped.
+	_ = stopped.Close()
+	_ = shell.Wait() // it fails if a process has ended
+	return err
 }
 
 // kill sends SIGKILL to each process. It ignores processes that have ended.
