@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -66,8 +67,16 @@ type holderReport interface {
 
 // compareHolders runs the chosen test, and prints its result. It fails unless lockersh has passed.
 func (o *options) compareHolders(ctx context.Context, out io.Writer) error {
+	self, _, err := o.programs()
+	if err != nil {
+		return err
+	}
+	job, err := exec.LookPath(filepath.Join(filepath.Dir(self), "versus-job"))
+	if err != nil {
+		return fmt.Errorf("%w; run make versus, which builds it", err)
+	}
 	var r holderReport
-	err := o.withHolderSetup(ctx, func(ctx context.Context, s holders.Setup) (err error) {
+	err = o.withHolderSetup(ctx, job, func(ctx context.Context, s holders.Setup) (err error) {
 		if o.holders.isCounter {
 			r, err = o.holders.counter.Run(ctx, s)
 		} else {
@@ -93,8 +102,8 @@ func (o *options) compareHolders(ctx context.Context, out io.Writer) error {
 }
 
 // withHolderSetup starts the clusters, calls test, and removes them.
-func (o *options) withHolderSetup(ctx context.Context, test func(context.Context, holders.Setup) error) error {
-	self, bin, err := o.programs()
+func (o *options) withHolderSetup(ctx context.Context, job string, test func(context.Context, holders.Setup) error) error {
+	_, bin, err := o.programs()
 	if err != nil {
 		return err
 	}
@@ -105,7 +114,7 @@ func (o *options) withHolderSetup(ctx context.Context, test func(context.Context
 		if err != nil {
 			return err
 		}
-		s := holders.Setup{Self: self, Dir: d.dir, Lockerd: &holders.Cluster{Product: usualName, Client: lockersh}}
+		s := holders.Setup{Job: job, Dir: d.dir, Lockerd: &holders.Cluster{Product: usualName, Client: lockersh}}
 		for _, n := range l.Nodes[:o.servers] {
 			s.Lockerd.Servers = append(s.Lockerd.Servers, n.Address)
 		}

@@ -13,14 +13,6 @@ import (
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
-func TestMain(m *testing.M) {
-	if holders.IsCommand(os.Args[1:]) {
-		main()
-		return
-	}
-	os.Exit(m.Run())
-}
-
 func TestBadOptionsOfCounterAndDeathAreRefused(t *testing.T) {
 	for args, want := range map[string]string{
 		"--counter --processes 1":        "--processes 1: it can be 2 to",
@@ -38,7 +30,7 @@ func TestBadOptionsOfCounterAndDeathAreRefused(t *testing.T) {
 			t.Errorf("%s: got the error %v, want %q in it", args, err, want)
 		}
 	}
-	err := holders.RunCommand([]string{"versus-stamp"})
+	err := holders.RunCommand([]string{"stamp"})
 	if err == nil || !strings.Contains(err.Error(), "that versus starts") {
 		t.Errorf("a command without its arguments: got the error %v", err)
 	}
@@ -61,7 +53,7 @@ func TestStoppedAndKilledHolders(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	o := options{servers: 3, alone: true, lockerd: filepath.Join(bin, "lockerd")}
-	err = o.withHolderSetup(ctx, func(ctx context.Context, s holders.Setup) error {
+	err = o.withHolderSetup(ctx, testenv.Program(t, "./versus-job"), func(ctx context.Context, s holders.Setup) error {
 		t.Run("counter with and without a lock", func(t *testing.T) { testCounter(ctx, t, s) })
 		t.Run("next command starts soon after a death", func(t *testing.T) { testDeath(ctx, t, s) })
 		return nil

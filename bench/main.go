@@ -20,7 +20,6 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
-	"github.com/lockerd/lockerd/bench/internal/holders"
 	"github.com/lockerd/lockerd/internal/test/loadgen"
 	"github.com/lockerd/lockerd/systest/farm"
 )
@@ -59,9 +58,6 @@ func main() {
 }
 
 func versus(ctx context.Context) error {
-	if holders.IsCommand(os.Args[1:]) {
-		return holders.RunCommand(os.Args[1:])
-	}
 	if os.Getenv(driverVariable) != "" {
 		if len(os.Args) > 1 {
 			return drive(os.Stdin, os.Stdout, func(int) error { return runCommand(ctx, os.Args[1:]) })

@@ -14,22 +14,23 @@ import (
 	"time"
 )
 
-// A lock client (lockersh or etcdctl) runs this same program as its command under the lock, with
+// A lock client (lockersh or etcdctl) runs versus-job as its command under the lock, with
 // one of these words as the first argument. The command talks to the test over a socket, line by line.
 const (
-	incrementCommand = "versus-increment" // arguments: SOCKET FILE
-	holdCommand      = "versus-hold"      // arguments: SOCKET
-	stampCommand     = "versus-stamp"     // arguments: SOCKET PID
+	incrementCommand = "increment" // arguments: SOCKET FILE
+	holdCommand      = "hold"      // arguments: SOCKET
+	stampCommand     = "stamp"     // arguments: SOCKET PID
 )
 
 var commands = map[string]func(args []string) error{incrementCommand: increment, holdCommand: hold, stampCommand: stamp}
 
-// IsCommand reports whether a lock client has started this program, which must then call [RunCommand].
-// args are the program's arguments, without its name.
-func IsCommand(args []string) bool { return len(args) > 0 && commands[args[0]] != nil }
-
-// RunCommand runs the command under the lock.
-func RunCommand(args []string) error { return commands[args[0]](args[1:]) }
+// RunCommand runs the command under the lock. args are the arguments of versus-job.
+func RunCommand(args []string) error {
+	if len(args) == 0 || commands[args[0]] == nil {
+		return errArguments
+	}
+	return commands[args[0]](args[1:])
+}
 
 // commandTime limits how long the connection between a command and the test may last.
 const commandTime = 10 * time.Minute

@@ -125,7 +125,7 @@ func (t Counter) count(ctx context.Context, s Setup, l *locker, pauses int) (Cou
 	var all sync.WaitGroup
 	for i := range t.Processes {
 		all.Go(func() {
-			if err := c.process(ctx, s.Self, i); err != nil {
+			if err := c.process(ctx, s.Job, i); err != nil {
 				cancel(err)
 			}
 		})
@@ -144,14 +144,14 @@ func (t Counter) count(ctx context.Context, s Setup, l *locker, pauses int) (Cou
 }
 
 // process adds 1 again and again, each time with a new lock client.
-func (c *counting) process(ctx context.Context, self string, i int) error {
+func (c *counting) process(ctx context.Context, job string, i int) error {
 	ln, err := listen(c.dir, fmt.Sprint("process-", i))
 	if err != nil {
 		return err
 	}
 	defer ln.Close()
 	for range c.Times {
-		lc, err := c.l.run(c.dir, i, "counter", self, incrementCommand, ln.name(), c.file)
+		lc, err := c.l.run(c.dir, i, "counter", job, incrementCommand, ln.name(), c.file)
 		if err != nil {
 			return err
 		}

@@ -150,7 +150,7 @@ func (x death) measure(ctx context.Context, v victim) (took time.Duration, besid
 	}
 	defer nexts.Close()
 
-	holder, err := x.l.run(x.Dir, x.from, x.lock, x.Self, holdCommand, holders.name())
+	holder, err := x.l.run(x.Dir, x.from, x.lock, x.Job, holdCommand, holders.name())
 	if err != nil {
 		return 0, false, err
 	}
@@ -169,7 +169,7 @@ func (x death) measure(ctx context.Context, v victim) (took time.Duration, besid
 		return 0, false, err
 	}
 
-	next, err := x.l.run(x.Dir, x.from+1, x.lock, x.Self, stampCommand, nexts.name(), fmt.Sprint(command))
+	next, err := x.l.run(x.Dir, x.from+1, x.lock, x.Job, stampCommand, nexts.name(), fmt.Sprint(command))
 	if err != nil {
 		return 0, false, err
 	}

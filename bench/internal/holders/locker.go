@@ -26,7 +26,7 @@ const (
 
 // Setup is what a test runs with.
 type Setup struct {
-	Self    string   // path of this program; see [IsCommand]
+	Job     string   // path of versus-job, which calls [RunCommand]
 	Dir     string   // a private directory, for sockets, numbers and logs
 	Lockerd *Cluster // its servers need no key
 	Etcd    *Cluster // nil leaves etcd out
