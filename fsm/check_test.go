@@ -167,7 +167,7 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I8: the index of origins", func(m *Machine) { clear(m.origins) }},
 		{"I8: the index of origins", func(m *Machine) { m.origins[schema.Origin{Host: "empty"}] = originClaims{} }},
 		{"I8: the index of origins", func(m *Machine) { m.origins[hold(m, 1).hold.Process.Origin()].head.originPrev = wait(m, 1) }},
-		{"I8: a lock has changed the crowd", func(m *Machine) { m.noLockExtra.dirty = true }},
+		{"I8: a lock has changed the lockExtra", func(m *Machine) { m.noLockExtra.dirty = true }},
 		{"I8: the index of requests", func(m *Machine) { m.asks.put(schema.Ask{Node: 1, Seq: 999}, hold(m, 1)) }},
 		{"I8: nodes have waiters", func(m *Machine) { m.sessions[0].waits[999] = wait(m, 1) }},
 	} {

@@ -63,7 +63,7 @@ func BenchmarkIdlePrograms(b *testing.B) {
 	}
 	ids := make([][16]byte, programs)
 	for i := range programs {
-		keeper := &tie.Keeper{Config: tie.Config{
+		keeper := &tie.Manager{Config: tie.Config{
 			Names:     func() []string { return []string{node.Client()} },
 			Resolve:   func(_ context.Context, name string) []string { return []string{name} },
 			Dial:      func(ctx context.Context, _, _ string, m tie.Mark) (net.Conn, error) { return connect(ctx, m.Dial) },

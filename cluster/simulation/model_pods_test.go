@@ -18,11 +18,11 @@ import (
 // waiter on that host syncs its writes.
 
 // soleTies returns clienthost.Process.Sole.
-func (p *fateProcess) soleTies() func(*tie.Keeper) {
+func (p *fateProcess) soleTies() func(*tie.Manager) {
 	if !p.isFirst {
 		return nil
 	}
-	return func(k *tie.Keeper) {
+	return func(k *tie.Manager) {
 		f := p.kernel.host.fates
 		f.locked(func() { f.soleTies = append(f.soleTies, k) })
 	}

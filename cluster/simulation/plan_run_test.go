@@ -45,7 +45,7 @@ type fates struct {
 	traps   map[string]*trap    // by lock
 	ahead   int                 // how many parts of the plan are not over
 
-	soleTies []*tie.Keeper                 // for endHosts
+	soleTies []*tie.Manager                // for endHosts
 	unpauses []schema.Command              // for all grant stops so far
 	freezes  []*fateFreeze                 // all orders so far
 	newcomer atomic.Pointer[gossip.Member] // the server that replaces another one

@@ -103,7 +103,7 @@ func usersOf(c *cluster, n int) (users []*keys.Credentials, err error) {
 
 // idleProgram stands for a program that holds one lock.
 type idleProgram struct {
-	keeper  *tie.Keeper
+	keeper  *tie.Manager
 	use     *tie.Use
 	conn    net.Conn
 	replies *transport.ReplyReader
@@ -118,7 +118,7 @@ func (p *idleProgram) start(ctx context.Context, addr string, user *keys.Credent
 		return user.Connect(ctx, raw, keys.Agent)
 	}
 	process := fmt.Sprintf("user u%d\npid %[1]d\nhostname desk%d\nstart 1\nboot b%[2]d/1\n", number+1, number%holderHosts)
-	p.keeper = &tie.Keeper{Config: tie.Config{
+	p.keeper = &tie.Manager{Config: tie.Config{
 		Names:     func() []string { return []string{addr} },
 		Resolve:   func(_ context.Context, name string) []string { return []string{name} },
 		Dial:      func(ctx context.Context, _, _ string, m tie.Mark) (net.Conn, error) { return connect(ctx, m.Dial) },

@@ -93,7 +93,7 @@ func (r *relay) keepNote(hold *holdref.Ref) {
 }
 
 func (r *relay) openTies(o locker.Options) {
-	var ties *tie.Keeper
+	var ties *tie.Manager
 	_ = r.ask(func(ctx context.Context) error { // it cannot fail
 		ties = locker.Deputize(ctx, o, r.setup.Ties)
 		return nil

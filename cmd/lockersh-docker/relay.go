@@ -39,7 +39,7 @@ type relay struct {
 	changed   chan struct{}    // closed and replaced when the orders, the set of work or the note change
 	note      note
 	home      home
-	ties      *tie.Keeper // nil before the first note
+	ties      *tie.Manager // nil before the first note
 }
 
 // orders are the sum of all docker.Order.

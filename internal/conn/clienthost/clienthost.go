@@ -25,5 +25,5 @@ type Process struct {
 	DialTie        func(ctx context.Context, server string) (net.Conn, error)
 	NewInheritance func() tie.Inheritance
 	// Sole, if not nil, stands for tie.DeclareSole. It gets the ties that only the end of the process would close.
-	Sole func(*tie.Keeper)
+	Sole func(*tie.Manager)
 }

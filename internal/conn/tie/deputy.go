@@ -15,7 +15,7 @@ type delegation struct {
 
 // Delegate leaves the ties of this process's later requests to a deputy: another process, which looks after work
 // that outlives this one. The deputy needs the result for [Config].Deputy. The function renew must make
-// the deputy call [Keeper.Renew], and must not block.
+// the deputy call [Manager.Renew], and must not block.
 //
 // The deputy's ties stay partial, so their close frees no lock. It shows that the host lives, and that nothing
 // would pause the work any more: see [Abandoned].
@@ -25,7 +25,7 @@ func Delegate(renew func()) (s Secret) {
 	return s
 }
 
-// Delegated replaces [Keeper.Begin] after [Delegate]. Before that call, it returns nil.
+// Delegated replaces [Manager.Begin] after [Delegate]. Before that call, it returns nil.
 func Delegated() *Use {
 	d := deputy.Load()
 	if d == nil {
@@ -37,7 +37,7 @@ func Delegated() *Use {
 	return u
 }
 
-// RenewDelegated replaces [Keeper.Renew] after [Delegate]. Before that call, it does nothing.
+// RenewDelegated replaces [Manager.Renew] after [Delegate]. Before that call, it does nothing.
 func RenewDelegated() {
 	if d := deputy.Load(); d != nil {
 		d.renew()

@@ -2,7 +2,7 @@
 //
 // A tie is a TCP connection from the program to a server. After the handshake, the server never writes
 // to it. So the program has no unread input, and its kernel closes the tie in order when it ends, whatever it
-// was doing. The program keeps a tie to each server, and its children inherit them: see [Keeper].
+// was doing. The program keeps a tie to each server, and its children inherit them: see [Manager].
 //
 // The ids of the program's requests begin with the [Key] of its ties. So the table needs no further
 // field, and a tie also covers a grant that the program has never read. Servers only remember what

@@ -61,7 +61,7 @@ type commons struct {
 	start     uint64                            // start time of the process Options.PID, to detect a reused pid; 0 if unknown
 	idle      []atomic.Pointer[conn]            // the connections of the last Unlocks, for the next Locks
 	watcher   atomic.Pointer[transport.Watcher] // the port of this host that a server has named, and that has given the last anchor
-	ties      *tie.Keeper                       // nil if the holds get no ties
+	ties      *tie.Manager                      // nil if the holds get no ties
 	unsettled Tasks                             // releases that go on in the background
 	window    *window
 }

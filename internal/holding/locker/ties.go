@@ -14,13 +14,13 @@ import (
 
 // newTies returns the ties for Lockers with these options, or nil if they get none. A hold
 // that can move to another process must not depend on this one.
-func (c *commons) newTies(o *Options) *tie.Keeper {
+func (c *commons) newTies(o *Options) *tie.Manager {
 	declared := tie.IsSole() || o.Simulated != nil && o.Simulated.Sole != nil
 	sole := declared && o.Autounlock
 	if o.Dial != nil || !o.Tied && !sole {
 		return nil
 	}
-	k := &tie.Keeper{Config: c.tieConfig(o)}
+	k := &tie.Manager{Config: c.tieConfig(o)}
 	if !sole {
 		k.NewInheritance = func() tie.Inheritance { return new(tie.Descriptors) }
 	}
@@ -50,12 +50,12 @@ func (c *commons) tieConfig(o *Options) tie.Config {
 // Deputize is for the helpers of lockersh. It opens the ties of a deputy to the servers of o: see tie.Delegate.
 // It waits briefly for the first ones. They are kept until this process ends, unless a node watches it. The
 // result may be nil.
-func Deputize(ctx context.Context, o Options, secret tie.Secret) *tie.Keeper {
+func Deputize(ctx context.Context, o Options, secret tie.Secret) *tie.Manager {
 	l, err := New(o)
 	if err != nil || l.opts.Dial != nil {
 		return nil
 	}
-	k := &tie.Keeper{Config: l.tieConfig(&l.opts)}
+	k := &tie.Manager{Config: l.tieConfig(&l.opts)}
 	k.Deputy = &secret
 	k.Begin(ctx) // this use never ends, so the ties stay
 	return k

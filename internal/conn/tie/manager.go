@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Config connects a Keeper to its program and its servers.
+// Config connects a Manager to its program and its servers.
 type Config struct {
 	// Names lists the servers. Resolve returns the addresses of one, and Dial connects to an address. The
 	// Close of that connection must be a reset.
@@ -30,11 +30,11 @@ type Config struct {
 	warned atomic.Bool // see Use.Warn
 }
 
-// Keeper keeps the ties of a program while it uses locks. Any goroutine may call it.
+// Manager keeps the ties of a program while it uses locks. Any goroutine may call it.
 //
 // Requests share one family of ties. Children that start while the family has a hold inherit the ties, and
 // keep all its holds. If such a child outlasts the last hold, later requests get a new family.
-type Keeper struct {
+type Manager struct {
 	Config
 
 	mu       sync.Mutex
@@ -47,7 +47,7 @@ type Keeper struct {
 type Use struct {
 	ID [16]byte // for the request
 	// Warn is for a hold that only the end of its program would free. If it is set before Hold, it is called
-	// when the servers have refused all ties. A Keeper warns only once.
+	// when the servers have refused all ties. A Manager warns only once.
 	Warn func(cause string)
 
 	family  *family // nil after End
@@ -59,7 +59,7 @@ const firstWait = time.Second
 
 // Begin comes before a request is sent. It returns nil if a node watches the program. If no tie opens
 // soon, the request goes ahead, and later ties cover it.
-func (k *Keeper) Begin(ctx context.Context) *Use {
+func (k *Manager) Begin(ctx context.Context) *Use {
 	u := k.join()
 	select {
 	case <-u.family.ready:
@@ -81,7 +81,7 @@ func (k *Keeper) Begin(ctx context.Context) *Use {
 	return u
 }
 
-func (k *Keeper) join() *Use {
+func (k *Manager) join() *Use {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for {
@@ -98,8 +98,8 @@ func (k *Keeper) join() *Use {
 }
 
 // Renew says that a request has lost its connection at the given time. The cause may have broken the ties too,
-// and they would not show that for a minute. So new ties replace the older ones. A nil Keeper does nothing.
-func (k *Keeper) Renew(lost time.Time) {
+// and they would not show that for a minute. So new ties replace the older ones. A nil Manager does nothing.
+func (k *Manager) Renew(lost time.Time) {
 	if k == nil {
 		return
 	}
@@ -111,8 +111,8 @@ func (k *Keeper) Renew(lost time.Time) {
 }
 
 // Close resets the ties. While the cluster may have a request of the program, that happens later.
-// A nil Keeper does nothing.
-func (k *Keeper) Close() {
+// A nil Manager does nothing.
+func (k *Manager) Close() {
 	if k == nil {
 		return
 	}
