@@ -9,6 +9,7 @@ import (
 )
 
 // formatImpliedParts is the first format with View.implyPart, and with deadlocks that lead through parts.
+// From it on, an ordinary request from inside a guest with a ticket can become an awaited inner guest.
 const formatImpliedParts = 16
 
 // implyPart turns an ordinary request from inside a guest into one for a part, if the guest has what it wants. So a

@@ -10,6 +10,7 @@ import (
 )
 
 // formatParts is the first format in which parts fail over, and may have tickets of their own.
+// Below it, the end of a part visits the first waiter of each parent in the table.
 const formatParts = 8
 
 // resolvePart is resolveTake for a part. Without a count, a part consists of whole locks.

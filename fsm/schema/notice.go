@@ -489,6 +489,7 @@ func (h *Hold) SetGoneAt(at Millis) {
 }
 
 // FormatWarning is the first format with [NoteWarning].
+// A hold of an earlier format has no warning (I22).
 const FormatWarning = 8
 
 const maxWarningKind = warning.MaxKind

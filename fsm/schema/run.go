@@ -13,6 +13,7 @@ import (
 // Once, and a series is the runs of one job with checkpoints. Package runs has the rules.
 
 // FormatCheckpoints is the first format with [NoteCheckpoint].
+// A hold of an earlier format has no checkpoint (I22).
 const FormatCheckpoints = 9
 
 // formatRepeats is the first format with NoteCheckpoint.Repeats.
@@ -143,6 +144,7 @@ func (o Output) validate() error {
 
 const (
 	// FormatPrecedence is the first format with Run.Checkpoint, and in which a waiter can lose Continues.
+	// From it on, a job with checkpoints is open only while it has a checkpoint, and until its third setback in a row.
 	FormatPrecedence = 13
 
 	// MaxSetbacks is the number of setbacks in a row that ends a job's precedence.
