@@ -43,7 +43,7 @@ func (srv *server) Admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 	w := peerwire.Welcome{
 		Protocol: peerwire.Version, Cluster: srv.self.clusterID(), ID: srv.self.id, Name: srv.cfg.Name,
 		Boot: srv.self.boot, Version: srv.cfg.Version, Leader: srv.router.leader(), Place: srv.liveness.Watches(),
-		Marks: true, Questions: true,
+		Marks: true,
 	}
 	var err error
 	if !hello.Agent {

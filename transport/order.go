@@ -4,9 +4,6 @@ import "strconv"
 
 // This file has the setting "order", with which LOCKs on different connections keep their order.
 
-// OrderFeature is in the answer to FEATURES of a server that obeys [Order].
-const OrderFeature = "order"
-
 // Order links a LOCK to the one before it. Both numbers are random, and each attempt has a new one.
 type Order struct {
 	Own     uint64 // one later LOCK may name this number; 0 = none will

@@ -86,9 +86,9 @@ class Connections(ReuseCase):
         self.assertEqual(len(set(counts)), 1, counts)
 
     def test_release_may_cross_pings_and_renewals(self) -> None:
-        with tuned(_PING_INTERVAL=0.0005, _NAP_TIME=0, _CONFIRM_TIME=0.002):
+        with tuned(_PING_INTERVAL=0.0005, _NAP_TIME=0):
             for i in range(30):
-                with self.lock(f"{self.name}.{i}", once=600):
+                with self.lock(f"{self.name}.{i}", lease=600):
                     time.sleep(i / 5000)
         self.assertEqual((self.opened(), self.table()), (0, []))
 

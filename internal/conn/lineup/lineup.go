@@ -141,23 +141,21 @@ func (l *line) wakeAt(i int) {
 	}
 }
 
+// IsBehind reports whether the call must follow an earlier one, or wait for its answer.
+func (c *Call) IsBehind() bool {
+	c.lines.mu.Lock()
+	defer c.lines.mu.Unlock()
+	i, found := c.index()
+	return found && i > 0 && c.line.writers > 0
+}
+
 // Await returns when the call may send its request. Calls can follow each other only if their ways are equal, so way
-// must name the server. obeys reports whether that server knows [transport.Order].
-func (c *Call) Await(ctx context.Context, way any, obeys func() (bool, error)) (transport.Order, error) {
-	follows, known := false, c.kind == Dated
+// must name the server. That server must also be known to be a node, because IPC::Locker skips a [transport.Order].
+func (c *Call) Await(ctx context.Context, way any, isNode bool) (transport.Order, error) {
 	for {
-		order, ok, pause := c.try(way, follows)
+		order, ok, pause := c.try(way, isNode && c.kind != Dated)
 		if ok {
 			return order, nil
-		}
-		if !known {
-			var err error
-			follows, err = obeys()
-			if err != nil {
-				return order, err
-			}
-			known = true
-			continue
 		}
 		var quiet <-chan time.Time
 		if pause > 0 {

@@ -14,11 +14,11 @@ import (
 func TestMain(m *testing.M) { testenv.Isolated(m) }
 
 // send reports whether the call may ask the server within a second.
-func send(t *testing.T, c *Call, server string, obeys bool) (transport.Order, bool) {
+func send(t *testing.T, c *Call, server string, isNode bool) (transport.Order, bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	order, err := c.Await(ctx, server, func() (bool, error) { return obeys, nil })
+	order, err := c.Await(ctx, server, isNode)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatal(err)
 	}
@@ -29,11 +29,11 @@ func TestWhichCallsWaitForAnAnswer(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second Kind
 		server        string
-		obeys, want   bool
+		isNode, want   bool
 	}{
 		"same server":           {Plain, Plain, "a", true, true},
 		"other server":          {Plain, Plain, "b", true, false},
-		"old server":            {Plain, Plain, "a", false, false},
+		"IPC::Locker":            {Plain, Plain, "a", false, false},
 		"newest":                {Plain, Dated, "a", true, false},
 		"readers":               {Reader, Reader, "b", false, true},
 		"reader after a writer": {Plain, Reader, "b", true, false},
@@ -42,9 +42,9 @@ func TestWhichCallsWaitForAnAnswer(t *testing.T) {
 			var lines Lines
 			first, second := lines.Join("x", c.first), lines.Join("x", c.second)
 			send(t, first, "a", true)
-			_, sent := send(t, second, c.server, c.obeys)
+			_, sent := send(t, second, c.server, c.isNode)
 			first.Placed()
-			_, sentLater := send(t, second, c.server, c.obeys)
+			_, sentLater := send(t, second, c.server, c.isNode)
 			if sent != c.want || !sentLater {
 				t.Errorf("%s: sent before the answer: %v; after it: %v", name, sent, sentLater)
 			}

@@ -68,7 +68,7 @@ type commons struct {
 
 // WaitedFor returns the owner that had the lock when the latest call of Lock began to wait. It
 // returns "" if that call has not waited. If Options.Once has skipped the call, it returns the
-// owner of the other run instead, or "" if the server is too old to name it.
+// owner of the other run instead.
 func (l *Locker) WaitedFor() string {
 	if owner := l.waitedFor.Load(); owner != nil {
 		return *owner

@@ -2,8 +2,6 @@ package locker
 
 import (
 	"context"
-	"slices"
-	"strings"
 
 	"github.com/lockerd/lockerd/transport"
 )
@@ -21,10 +19,11 @@ func (a *attempt) awaitOrder(ctx context.Context, c *conn) (transport.Order, err
 	if a.opts.Place == nil {
 		return transport.Order{}, nil
 	}
-	return a.opts.Place.Await(ctx, way{c.at, a.retries.hadOutage()}, func() (obeys bool, err error) {
-		if c.features == "" {
-			_, err = c.askVersion(ctx, true)
+	if a.opts.Place.IsBehind() {
+		err := c.handshake(ctx)
+		if err != nil {
+			return transport.Order{}, err
 		}
-		return slices.Contains(strings.Fields(c.features), transport.OrderFeature), err
-	})
+	}
+	return a.opts.Place.Await(ctx, way{c.at, a.retries.hadOutage()}, c.proto == 2)
 }

@@ -31,7 +31,6 @@ _NAP_TIME = 0.02  # how long a new holder's thread waits only for the release, b
 _ALARM_TIME = 0.1  # how long a release waits for the hold's server to wake that thread: see _Connection.set_alarm
 _LOOKUP_TIME = 1  # how long the answers of DNS, passwd(5) and the like count without a new lookup
 _TICK = 1  # the longest sleep of any thread
-_CONFIRM_TIME = 1  # with once: after this time, a RENEW confirms that the work has begun
 _NOTICE = 20  # how long the next holder waits for a holder that has been told to stop
 _MAX_NOTICE = 3600
 _MIN_LEASE = 2  # leaves time for an election between two renewals
