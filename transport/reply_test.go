@@ -43,6 +43,11 @@ func TestStatusIsWrittenForBothProtocols(t *testing.T) {
 			"owner bob\nlocked 0\nerror timeout\n\n\n",
 			"owner bob\nlocked 0\nerror timeout no lock within 3 s\n\n\n",
 		},
+		{
+			Status{Owner: "me", EndingCause: "drained", Fault: &Fault{Word: WordRefused}},
+			"owner me\nlocked 0\nerror refused\n\n\n",
+			"owner me\nlocked 0\nending_cause drained\nerror refused\n\n\n",
+		},
 	} {
 		if got := string(c.s.Append(nil, 1)); got != c.v1 {
 			t.Errorf("proto 1: got %q, want %q", got, c.v1)

@@ -29,11 +29,11 @@ func TestWhichCallsWaitForAnAnswer(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, second Kind
 		server        string
-		isNode, want   bool
+		isNode, want  bool
 	}{
 		"same server":           {Plain, Plain, "a", true, true},
 		"other server":          {Plain, Plain, "b", true, false},
-		"IPC::Locker":            {Plain, Plain, "a", false, false},
+		"IPC::Locker":           {Plain, Plain, "a", false, false},
 		"newest":                {Plain, Dated, "a", true, false},
 		"readers":               {Reader, Reader, "b", false, true},
 		"reader after a writer": {Plain, Reader, "b", true, false},

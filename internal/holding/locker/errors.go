@@ -94,17 +94,6 @@ func (e *againError) Is(target error) bool { return target == errAgain }
 
 func again(format string, args ...any) error { return &againError{fmt.Errorf(format, args...)} }
 
-// causeOfEnding reads the refusal of a repeated request whose hold is ending. It returns "" for any other text.
-func causeOfEnding(refusal string) string {
-	const before, after = " is ending (", "): release it first"
-	rest, found := strings.CutSuffix(refusal, after)
-	i := strings.LastIndex(rest, before)
-	if !found || i < 0 {
-		return ""
-	}
-	return rest[i+len(before):]
-}
-
 // fromFault converts an error reply from a server to one of the errors above.
 func fromFault(f *transport.Fault) error {
 	shown := transport.Printable(f.Text) // the text may quote names that other users chose
