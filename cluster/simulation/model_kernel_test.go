@@ -270,7 +270,7 @@ func (p *fateProcess) exit() {
 	}
 }
 
-// client describes the process to package client. Its holds name the process holder.
+// client describes the process to package locker. Its holds name the process holder.
 func (p *fateProcess) client(holder *fateProcess) *clienthost.Process {
 	k := p.kernel
 	return &clienthost.Process{

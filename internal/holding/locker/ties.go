@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"log/slog"
 	"net"
 	"time"
 
@@ -114,14 +113,9 @@ func (l *Locker) renewTies(lost time.Time) {
 
 // untiedWarning returns the value for tie.Use.Warn.
 func (o *Options) untiedWarning() func(cause string) {
-	switch endsByItself := o.times().Term() > 0 || o.HoldLimit > 0; {
-	case endsByItself:
+	endsByItself := o.times().Term() > 0 || o.HoldLimit > 0
+	if endsByItself {
 		return nil
-	case !o.Tied:
-		return o.Hooks.Untied
 	}
-	return func(cause string) {
-		slog.Warn("lockerd: if this program is killed, its lock stays held: no node watches it, and "+cause+
-			"; add the option client.Lease, or run an agent on this host", "locks", o.Locks)
-	}
+	return o.Hooks.Untied
 }

@@ -30,7 +30,7 @@ func IsSkipped(err error) bool {
 	return errors.Is(err, locker.ErrSkipped) || errors.As(err, new(*locker.RunFailedError))
 }
 
-// Of returns the exit status for an error of package client.
+// Of returns the exit status for an error of package locker.
 func Of(err error) int {
 	run, runFailed := errors.AsType[*locker.RunFailedError](err)
 	switch {
