@@ -91,7 +91,7 @@ const (
 	CauseOwner      = locker.CauseOwner      // another request of the same owner released the lock
 	CauseReplaced   = locker.CauseReplaced   // a newer request with Options.Replace has come
 	CauseUnreserved = locker.CauseUnreserved // the reservation or job of Options.Ticket has ended
-	CauseFailover   = locker.CauseFailover   // a job's host was silent for its failover time, and another request has taken the lock
+	CauseFailover   = locker.CauseFailover   // no server has answered for most of the move-after of a lock rule, so another request may take the lock
 	CausePreempted  = locker.CausePreempted  // a job gives way to a waiter with a higher priority
 	CauseDrained    = locker.CauseDrained    // a job gives way to lockctl drain --move
 	CauseUnknown    = locker.CauseUnknown    // the servers say that the hold has ended, but not why

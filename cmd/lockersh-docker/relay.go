@@ -221,6 +221,9 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if o.Pause {
+		r.setup.Pause = true
+	}
 	if o.Hold != nil && r.setup.Hold == nil {
 		r.setup.Hold = o.Hold
 		go r.keepNote(o.Hold)

@@ -86,6 +86,7 @@ type Order struct {
 	Close  bool           // the job's processes have ended: start nothing more
 	Retie  bool           // the hold has lost a connection, so the ties may be broken too
 	Hold   *holdref.Ref   // see Setup.Hold
+	Pause  bool           // sets Setup.Pause
 }
 
 // Report is the answer to an [Order].

@@ -174,7 +174,7 @@ func (e Lost) apply(s *step) {
 func (NoticeOver) apply(s *step) {
 	s.holdOver = true
 	s.limitFlush()
-	if s.role == stdio && s.phase == working {
+	if s.role == stdio && s.phase == working && s.loss.hasNotice() {
 		s.do(Tell{News: LockLost, Loss: s.loss})
 	}
 }

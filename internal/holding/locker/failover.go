@@ -30,8 +30,9 @@ func pinReport(at time.Duration, pinned bool) transport.Pin {
 }
 
 // pin asks Hooks.Pinned. It takes its turn first, so that an old result cannot undo [Locker.ConfirmPin].
-func (o *Options) pin() transport.Pin {
-	if o.Failover == 0 {
+func (h *hold) pin() transport.Pin {
+	o := &h.l.opts
+	if !h.failsOver() {
 		return transport.Pin{}
 	}
 	return pinReport(o.now(), o.Hooks.Pinned != nil && o.Hooks.Pinned())

@@ -74,7 +74,7 @@ func (l *Locker) homePatience(ctx context.Context) time.Duration {
 	if l.home.name == "" {
 		return 0
 	}
-	patience := l.opts.times().HomePatience(seek.LocalPatience)
+	patience := l.opts.timesUnder(l.MoveAfter()).HomePatience(seek.LocalPatience)
 	if end, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(end)/2)
 	}

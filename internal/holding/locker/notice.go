@@ -82,19 +82,21 @@ func (h *hold) noteTerm(sent time.Duration) {
 // after the end of a notice: see schema.Hold.EndingTime. A holder that was cut off knows only that the notice began after
 // its last contact.
 func (h *hold) termStart() time.Duration {
-	if !h.noticeRuns || h.l.opts.Failover == 0 {
+	if !h.noticeRuns || !h.failsOver() {
 		return h.renewed
 	}
 	earliestEnd := h.beforeNotice + min(h.l.opts.Notice, transport.MaxNotice)
 	return max(h.Since, min(h.renewed, earliestEnd))
 }
 
-// advance is like left. But a hold with a notice begins to end at its limit, and then has more time.
+// advance is like left. But a hold begins to end at its limit if it has a notice, and at its warningTime. It then has more time.
 func (h *hold) advance(now time.Duration) (Loss, time.Duration) {
-	if loss, left := h.left(now); left <= 0 && loss.Cause == CauseLimit && h.l.opts.Notice > 0 {
-		h.beginEnding(loss)
-	}
 	loss, left := h.left(now)
+	staysHeld := loss.Cause == CauseFailover || loss.Cause == CauseLimit && h.l.opts.Notice > 0
+	if left <= 0 && staysHeld {
+		h.beginEnding(loss)
+		loss, left = h.left(now)
+	}
 	h.lapsed = left <= 0
 	return loss, left
 }
@@ -104,7 +106,8 @@ func (h *hold) advance(now time.Duration) (Loss, time.Duration) {
 func (h *hold) awaitConfirmation(ctx context.Context) {
 	const step = 5 * time.Millisecond
 	for range limitLag / step {
-		if !h.ending.Load() || h.confirmed.Load() || ctxtime.Sleep(ctx, step) != nil {
+		awaitsLimit := h.ending.Load() && !h.confirmed.Load() && !h.mayMove()
+		if !awaitsLimit || ctxtime.Sleep(ctx, step) != nil {
 			return
 		}
 	}
@@ -189,6 +192,6 @@ func (h *hold) outlastsNotice() bool {
 	o, loss := &h.l.opts, h.loss.Load()
 	mayKeepOuterHold := o.Divide != 0 && o.Failover > 0 // it does if it has ever been pinned
 	awaitedByNewer := o.Awaited && loss.Cause == CauseReplaced
-	awaitsPause := o.Failover > o.Notice
+	awaitsPause := h.times().Failover > o.Notice
 	return loss.GivesWay() || o.Ticket != "" || mayKeepOuterHold || awaitedByNewer || awaitsPause || h.isAdopted()
 }

@@ -47,7 +47,11 @@ func Adopt(o Options, g Grant) (*Locker, error) {
 		return nil, err
 	}
 	h := &hold{Grant: g, l: l, proto: 2, at: l.servers.first()}
-	if patience := o.times().RenewsAtTakeover(o.now() - g.Since); patience > 0 {
+	patience := o.times().RenewsAtTakeover(o.now() - g.Since)
+	if o.MoveRule == ToldBeforeMove && o.Failover > 0 {
+		patience = o.Failover / 4 // the last renewal may be a quarter old, and the warning is due after three
+	}
+	if patience > 0 {
 		if loss := h.attach(context.Background(), endpoint{}, patience); loss != nil {
 			h.ending.Store(false)
 			h.loss.Store(loss)

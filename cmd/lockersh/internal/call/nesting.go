@@ -111,7 +111,7 @@ func (s *Call) holdsValue(l *locker.Locker, pid int) string {
 func (s *Call) OwnHold(l *locker.Locker, pid int) nested.Hold {
 	own := nested.Hold{
 		Outer: transport.Outer{Fence: l.Fence(), ID: l.Grant().ID}, PID: pid, Mode: nested.ModeOf(&s.Request, len(l.Slots()) > 0 && l.Grant().Takes == nil),
-		Owner: l.User(), Common: s.JobFence(l.Fence()), Saved: s.Opt.Batch != nil, EndsRest: s.endsRest(),
+		Owner: l.User(), Common: s.JobFence(l.Fence()), Saved: s.Opt.Batch != nil, EndsRest: s.endsRest(), MoveAfter: l.MoveAfter(),
 		Yielding: nested.Yielding{
 			Replaceable: s.Request.Replace, Preemptible: s.Request.PreemptAfter != 0, Priority: int(s.Request.Priority),
 			Locks: nested.Checksums(l.Grant().Locks...),

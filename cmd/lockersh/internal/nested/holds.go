@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/outer"
 	"github.com/lockerd/lockerd/internal/job"
@@ -28,7 +29,8 @@ type Hold struct {
 	EndsRest bool // see call.Call.endsRest
 
 	// Only a token carries these fields.
-	Token string
+	Token     string
+	MoveAfter time.Duration // see locker.Locker.MoveAfter
 	Yielding
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/holding/outer"
@@ -21,6 +22,9 @@ const (
 	preemptWord = "preemptible="
 	locksWord   = "locks="
 )
+
+// moveWord precedes Hold.MoveAfter, in milliseconds.
+const moveWord = "move_after="
 
 // Yielding says which requests can end a hold.
 type Yielding struct {
@@ -56,6 +60,9 @@ func TokenOf(h Hold) string {
 	if h.Replaceable || h.Preemptible {
 		words = append(words, locksWord+h.Locks)
 	}
+	if h.MoveAfter != 0 {
+		words = append(words, moveWord+strconv.FormatInt(h.MoveAfter.Milliseconds(), 10))
+	}
 	return base64.RawURLEncoding.EncodeToString([]byte(strings.Join(words, " ")))
 }
 
@@ -66,7 +73,7 @@ func ParseTokens(value string) (list []Hold) {
 		holds := outer.Parse(string(text))
 		if err == nil && len(holds) == 1 {
 			h := newOuterHold(holds[0])
-			h.Token, h.Yielding = token, parseYielding(string(text))
+			h.Token, h.Yielding, h.MoveAfter = token, parseYielding(string(text)), parseMoveAfter(string(text))
 			list = append(list, h)
 		}
 	}
@@ -86,4 +93,15 @@ func parseYielding(text string) (y Yielding) {
 		y.Replaceable = y.Replaceable || word == replaceWord
 	}
 	return y
+}
+
+func parseMoveAfter(text string) time.Duration {
+	for word := range strings.SplitSeq(text, " ") {
+		number, found := strings.CutPrefix(word, moveWord)
+		ms, err := strconv.ParseUint(number, 10, 32)
+		if found && err == nil {
+			return time.Duration(ms) * time.Millisecond
+		}
+	}
+	return 0
 }

@@ -86,6 +86,15 @@ func (c *Containers) host() string {
 	return c.Host()
 }
 
+// PauseAtDeadline sets docker.Setup.Pause. The relay learns that from the next order.
+func (c *Containers) PauseAtDeadline() {
+	if c != nil {
+		c.restarting.Lock()
+		defer c.restarting.Unlock()
+		c.Pause = true
+	}
+}
+
 // Follow tells the relay which hold its containers belong to.
 func (c *Containers) Follow(hold holdref.Ref) {
 	c.restarting.Lock()
@@ -121,7 +130,7 @@ func (c *Containers) send(o docker.Order) (docker.Report, error) {
 	}
 	c.restarting.Lock()
 	defer c.restarting.Unlock()
-	o.Until, o.Hold = time.Duration(c.until.Load()), c.Hold
+	o.Until, o.Hold, o.Pause = time.Duration(c.until.Load()), c.Hold, c.Pause
 	report, err := c.Send(o)
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		_ = c.launch() // the next line tells

@@ -28,7 +28,7 @@ func (s commandCall) planRelay(j *job.Job) (*work.Containers, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--docker: %w", err)
 	}
-	setup.Owners, setup.Grace, setup.Pause, setup.All = []int{os.Getpid(), j.PID()}, s.Command.Grace, s.Request.Failover > 0, s.Opt.Docker.All
+	setup.Owners, setup.Grace, setup.All = []int{os.Getpid(), j.PID()}, s.Command.Grace, s.Opt.Docker.All
 	c, err := work.PlanRelay(setup)
 	if err != nil && s.Opt.Docker.Implied {
 		return nil, nil

@@ -22,3 +22,10 @@ func signalProcess(p pidprobe.Process, sig syscall.Signal) error {
 	}
 	return syscall.Kill(int(p.PID), sig)
 }
+
+// children finds no processes: only the Linux version can list them.
+type children struct{}
+
+func newChildren(lineage) *children { return nil }
+
+func (*children) follow() []pidprobe.Process { return nil }

@@ -120,6 +120,7 @@ func (s stdioCall) keepOrphan(h nested.Hold) error {
 	c := s.session
 	s.SetHooks()
 	s.Request.User, s.Request.HoldLimit = h.Owner, locker.NoLimit // only the cluster knows when the limit began
+	s.Request.Failover = h.MoveAfter
 	l, err := locker.Adopt(s.Request, locker.Grant{Locks: s.Request.Locks, Fence: h.Fence, ID: h.ID})
 	if err != nil {
 		return err
