@@ -32,6 +32,8 @@ type Status struct {
 	AdminSocket string `json:"admin_socket,omitempty"` // path of the admin socket on the node's host
 	Filtered    bool   `json:"filtered,omitempty"`     // lock rules may hide locks from the caller, unless it has a token that shows them
 
+	MoveRules []MoveRule `json:"move_rules,omitempty"` // of the node that is asked, the longest prefix first; without those that are hidden from the caller
+
 	Leader     string `json:"leader"` // the leader's name; empty if there is no leader or its name is not known yet
 	LeaderID   string `json:"leader_id"`
 	LeaderAddr string `json:"leader_addr"` // address of the leader's peer port
@@ -122,4 +124,10 @@ type Member struct {
 
 	Keys     []string `json:"keys,omitempty"`     // ids of the keys in its key file, in the order of the file
 	Insecure bool     `json:"insecure,omitempty"` // it has keys, but also works with nodes that have none
+}
+
+// MoveRule is the move-after of a lock rule.
+type MoveRule struct {
+	Prefix    string `json:"prefix"`
+	MoveAfter int64  `json:"move_after_ms"` // these locks leave a host that has been silent for this time; 0 exempts them
 }

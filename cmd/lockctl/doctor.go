@@ -134,6 +134,7 @@ func (p *program) checks() []check {
 		{Name: "peers", For: []string{forJobs}, look: hostcheck.Peers},
 		{Name: "mounts", For: []string{forJobs}, look: hostcheck.Mounts},
 		{Name: "programs", For: []string{forJobs}, look: hostcheck.Programs},
+		{Name: "move-after", For: []string{forJobs}, look: p.checkMoveRules},
 		{Name: "root", For: []string{forProcesses, forFileSystems}, look: hostcheck.Root},
 		{Name: "proc", For: []string{forProcesses, forFileSystems, forCheckpoints}, look: hostcheck.Proc},
 		{Name: "pidfd", For: []string{forProcesses, forCheckpoints}, look: hostcheck.PIDFD},
@@ -160,6 +161,15 @@ func (p *program) checkNode(ctx context.Context) hostcheck.Result {
 	default:
 		return hostcheck.Fine("%s (%s) at %s", s.Name, s.Role, p.where())
 	}
+}
+
+// checkMoveRules lists the lock rules with move-after. Jobs need neither these rules nor a node that answers now.
+func (p *program) checkMoveRules(ctx context.Context) hostcheck.Result {
+	s, err := ask(ctx, p, (*admin.Client).Status)
+	if err != nil {
+		return hostcheck.Limited("see lockctl status", "the lock rules are unknown: %v", err)
+	}
+	return hostcheck.Fine("%s", explain.MoveRules(s))
 }
 
 // checkAdmin checks that this host's node answers at its admin socket, to which lockctl sends

@@ -97,7 +97,7 @@ func (p *program) printWhyWithParts(whole api.Why, parts []api.Why, user string)
 }
 
 func (p *program) printWhy(why api.Why, user string) {
-	for _, line := range explain.Lines(why, func(owner string) bool { return isYours(owner, user) }) {
+	for _, line := range explain.LinesWithFates(why, func(owner string) bool { return isYours(owner, user) }) {
 		fmt.Fprintln(p.out, line)
 	}
 	p.printQueue(why)

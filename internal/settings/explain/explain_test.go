@@ -11,15 +11,16 @@ import (
 func TestWaitSaysForWhatAndUntilWhen(t *testing.T) {
 	silent := &api.Doubt{State: api.HostSilent, Heard: time.Now().Add(-time.Hour).UnixMilli(), Left: 278_000}
 	broken := &api.Ending{Cause: "broken", By: "ann", Left: 20_000}
+	const forget = "no move-after of a lock rule applies to the hold; if the host is down, an operator or administrator can run lockctl forget n"
 	for want, h := range map[string]api.Hold{
 		"by itself in 4m38s, unless its job answers": {Doubt: silent, Failover: 300_000},
 		"by itself when a job asks for it":           {Doubt: silent, Failover: 1000, Overdue: true},
 		"by itself in 20s":                           {Doubt: &api.Doubt{State: silent.State, Heard: silent.Heard, Left: 20_000}, Pinned: true, Ending: broken},
 		"by itself in 4m38s":                         {Doubt: silent, Lease: 300_000, Ending: broken},
-		"s; if it is down, an operator or administrator can run lockctl forget n":      {Doubt: silent, NeedsPerson: true, Ending: broken},
-		"pinned; if it is down, an operator or administrator can run lockctl forget n": {Doubt: silent, Failover: 1000, Pinned: true, NeedsPerson: true},
-		"run lockctl break --now --fence 7 a":                                          {Doubt: silent, KeptFor: api.KeptForChild, NeedsPerson: true, Fence: 7, Lock: "a"},
-		"its job should be gone within 20s, including any time to kill it":             {Ending: broken},
+		"s; " + forget:                               {Doubt: silent, NeedsPerson: true, Ending: broken},
+		"pinned; " + forget:                          {Doubt: silent, Failover: 1000, Pinned: true, NeedsPerson: true},
+		"run lockctl break --now --fence 7 a":        {Doubt: silent, KeptFor: api.KeptForChild, NeedsPerson: true, Fence: 7, Lock: "a"},
+		"its job should be gone within 20s, including any time to kill it": {Ending: broken},
 	} {
 		h.Host = "n"
 		got := Wait(h)

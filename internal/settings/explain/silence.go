@@ -98,6 +98,8 @@ type Outlook struct {
 	PartPinnedBy string // the cause of the pin of an inner call's hold, or ""
 	PartPinKind  fact.Pin
 
+	Ruled       bool // the failover time comes from a lock rule
+	MayBeRuled  bool // a lock rule could give the hold a failover time
 	Writes      bool // the job is known to write to a network file system
 	Inner       bool // the hold is a part of an outer job's hold, and ends with it unless it is pinned
 	Replaceable bool // a newer request ends the hold without an answer of its holder
@@ -109,6 +111,9 @@ func (o Outlook) String() string {
 	if o.PartPinnedBy != "" && !o.Hold.Pinned {
 		reason, option := pinCause(o.PartPinKind, o.PartPinnedBy)
 		return "the hold of an inner call is " + pinText(o.PartPinnedBy) + ": " + reason + ", so the lock does not fail over; in that call, " + option
+	}
+	if o.Ruled {
+		option = "move-after in a lock rule sets that time"
 	}
 	if o.Inner && !o.Hold.Pinned {
 		fate, option = "if its host falls silent, this part moves or stays with the outer hold", "the options of the outer lockersh decide that"
@@ -139,5 +144,9 @@ func (o Outlook) String() string {
 		reason, option := pinCause(fact.PinProcess, o.WouldPin)
 		toMove = "--failover alone would not let it move, because of " + Name(o.WouldPin) + ": " + reason + "; " + option
 	}
-	return fate + "; " + cmp.Or(option, toMove)
+	advice := cmp.Or(option, toMove)
+	if o.MayBeRuled && (option == "" || o.Hold.Pinned) {
+		advice += "; a site can also let it move by move-after in a lock rule"
+	}
+	return fate + "; " + advice
 }

@@ -43,11 +43,11 @@ func silentHold(h api.Hold) Advice {
 		}
 		return Advise("%s; if it is down, %s; %s", text, forgetAdvice(h.Host), killedAdvice(h))
 	case Stuck(h) && h.Pinned:
-		return Advise("%s, and the hold is %s; if it is down, %s", text, pinText(h.PinnedBy), forgetAdvice(h.Host))
+		return Advise("%s, and the hold is %s; %s; if the host is down, %s", text, pinText(h.PinnedBy), noMoveRule, forgetAdvice(h.Host))
 	case Stuck(h) && keptFor(h) == api.KeptForChild: // the host may be up, and forget would free all its locks
-		return Advise("%s; if it is down, %s; if only the program and its children have ended, %s", text, forgetAdvice(h.Host), runBreakNow(h))
+		return Advise("%s; %s; if the host is down, %s; if only the program and its children have ended, %s", text, noMoveRule, forgetAdvice(h.Host), runBreakNow(h))
 	case Stuck(h):
-		return Advise("%s; if it is down, %s", text, forgetAdvice(h.Host))
+		return Advise("%s; %s; if the host is down, %s", text, noMoveRule, forgetAdvice(h.Host))
 	case h.Overdue:
 		return Plain(text + moves + " when a job asks for it")
 	case h.Doubt.Left == 0:
@@ -72,7 +72,7 @@ func HostWait(h api.Host) string {
 func HostAdvice(h api.Host) Advice {
 	switch {
 	case h.SelfFreeing < h.Holds:
-		return Advise("if it is down, %s", forgetAdvice(h.Name))
+		return Advise("if it is down, %s; move-after in a lock rule frees such locks by itself", forgetAdvice(h.Name))
 	case h.Left == 0:
 		return Plain("its locks come free by themselves")
 	}

@@ -62,7 +62,7 @@ func (s *Call) AddOutlook(front *keep.Frontend, l *locker.Locker, j *work.Job) {
 func (s *Call) TellOutlook(l *locker.Locker, writesTo string, noNode bool, toMove string) {
 	teller := s.newOutlookTeller(l, toMove)
 	if teller != nil {
-		teller.setTerms(holder.Terms{Lease: s.Request.Lease, Writes: holder.Writes{Path: writesTo, Named: true, NoNode: noNode}}, "")
+		teller.setTerms(holder.Terms{Lease: s.Request.Lease, Writes: holder.Writes{Path: writesTo, Named: true, NoNode: noNode}}.Under(l.MoveAfter()), "")
 	}
 }
 
@@ -90,7 +90,7 @@ func (t *outlookTeller) update(change func()) {
 
 // watch is the background task that looks for the pins of which the renewals know nothing.
 func (t *outlookTeller) watch(ctx context.Context, l *locker.Locker, j *work.Job) {
-	movesInSilence := t.s.Request.Failover > 0 || t.s.Request.Lease > 0
+	movesInSilence := t.s.Request.Failover > 0 || t.s.Request.Lease > 0 || l.MoveAfter() > 0
 	for ctxtime.Sleep(ctx, outlookInterval) == nil {
 		var wouldPin, partPinnedBy string
 		var partPinKind fact.Pin
@@ -131,6 +131,7 @@ func (s *Call) outlook(t holder.Terms, pinnedBy string) explain.Outlook {
 		Failover: t.Failover.Milliseconds(), Lease: t.Lease.Milliseconds(), Pinned: pinnedBy != "", PinnedBy: transport.ToUTF8(pinnedBy),
 	}}
 	o.Hold.PinKind, o.Writes = string(keep.PinKind(t)), t.Writes.Path != ""
+	o.Ruled, o.MayBeRuled = t.Ruled, s.Request.MoveRule != locker.NoMoveRule && s.Request.Ticket == "" && s.Request.Divide == 0
 	o.Replaceable = s.Request.Replace && !s.Request.Awaited
 	failsOverAlone := s.Request.Divide != s.CommonFence && t.Failover > 0 // see runPart
 	o.Inner = s.Request.Divide != 0 && !failsOverAlone
