@@ -157,12 +157,12 @@ func TestOnlyTwoEqualSweepsConfirmAStop(t *testing.T) {
 		previous, latest catch
 		want             bool
 	}{
-		"all have stayed stopped":      {stopped, stopped, true},
-		"the first sweep":              {catch{}, stopped, false},
-		"one ran, and could fork":      {catch{stopped.pids, false}, stopped, false},
-		"one runs again":               {stopped, catch{stopped.pids, false}, false},
-		"a new process":                {stopped, catch{[]int{7, 8, 9}, true}, false},
-		"no process is in observation": {catch{nil, true}, catch{nil, true}, false},
+		"all have stayed stopped": {stopped, stopped, true},
+		"the first sweep":         {catch{}, stopped, false},
+		"one ran, and could fork": {catch{stopped.pids, false}, stopped, false},
+		"one runs again":          {stopped, catch{stopped.pids, false}, false},
+		"a new process":           {stopped, catch{[]int{7, 8, 9}, true}, false},
+		"no process is in sight":  {catch{nil, true}, catch{nil, true}, false},
 	} {
 		if got := c.latest.confirms(c.previous); got != c.want {
 			t.Errorf("%s: got %v", name, got)

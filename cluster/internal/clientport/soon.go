@@ -8,7 +8,7 @@ import (
 // soonDelay keeps the preparations of the next waiter from competing with the start of the job before it.
 const soonDelay = 20 * time.Millisecond
 
-// localQueue is a heap of the subscribers for one lock. Its first one has the lowest ticket. The order
+// localQueue is a heap of the subscribers for one lock. Its first one has the lowest queue number. The order
 // of subscription would not do: requests that share a log entry subscribe in any order.
 type localQueue []*subscriber
 

@@ -5,8 +5,8 @@
 // reads no clock and makes no system call. Package job provides the view, and carries the actions
 // out. So the scripts in testdata can show every rule, and a simulation can try them on random trees.
 //
-// A job tree works in the subreaper directly above the job: the shepherd if there is one, and otherwise
-// the wrapper.
+// The rules run in the subreaper directly above the job: the shepherd if there is one, and otherwise
+// the wrapper. Comments call the [Rules] of one job its job tree.
 //
 // # Invariants
 //

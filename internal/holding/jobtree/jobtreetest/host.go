@@ -1,8 +1,8 @@
 // Package jobtreetest is a model of the kernel's process tree, with a [jobtree.Rules] on it. The tests of package
-// job tree play scripts on it, and the simulation of the cluster gives one to each of its jobs.
+// jobtree play scripts on it, and the simulation of the cluster gives one to each of its jobs.
 //
 // A [Host] has no goroutine and reads no clock. Its owner changes the processes, sets the facts that the
-// job tree may look at, and lets time pass with [Host.Wait].
+// rules may look at, and lets time pass with [Host.Wait].
 package jobtreetest
 
 import (
