@@ -99,7 +99,7 @@ var mistakes = []mistake{
 	},
 	{
 		"pin-waits", "a new pin waits for the next renewal",
-		"internal/holding/locker/watch.go", "!h.pinned.Load() && h.l.opts.pin().Pinned", "false",
+		"internal/holding/locker/watch.go", "!h.pinned.Load() && h.pin().Pinned", "false",
 		simulation("long-failover call-sudo", 1, "UNPROTECTED"),
 	},
 	{
