@@ -94,7 +94,11 @@ func TestOldClusterIsUpgradedWithAMajorityOfItsServers(t *testing.T) {
 func TestNewNodeStopsInAnOldClusterAndCanGoBack(t *testing.T) {
 	withOldClusters(t, func(t *testing.T, f *farm.Farm, old string) {
 		before := keptHold(t, f.Nodes[0])
-		for _, n := range []*farm.Node{leader(t, f), f.Nodes[3]} {
+		nodes := []*farm.Node{leader(t, f)}
+		if old != filepath.Join(programsOf(t, firstRelease), "lockerd") { // that release tells an agent no format
+			nodes = append(nodes, f.Nodes[3])
+		}
+		for _, n := range nodes {
 			restartAs(t, n, lockerd)
 			status := must1(n.AwaitExit(limited(t, time.Minute)))(t)
 			if log := n.Log(); status != 78 || strings.Count(log, cluster.ErrOldCluster.Error()) != 1 {

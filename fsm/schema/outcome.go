@@ -48,7 +48,7 @@ type Result struct {
 	Node        Incarnation // NodeJoin
 	Order       OrderID     // OrderOpen, OrderEnd
 	Reason      string      // Refused, NotHeld: why. Queued, Deadlocked: the cycle, if there is a deadlock. Busy: see ReasonHeadStart
-	Ending      *Ending     // Renew, and a repeated answer to a granted request: the hold is ending
+	Ending      *Ending     // Renew, a repeated answer to a granted request, and a refused repeat: the hold is ending
 
 	// These fields are zero below format 7.
 	Takes        []uint32      `json:",omitempty"` // with Slots: see Detail.Takes

@@ -85,7 +85,7 @@ class Connections(ReuseCase):
             print(file=program.stdin, flush=True)
         self.assertEqual(len(set(counts)), 1, counts)
 
-    def test_release_may_cross_pings_and_renewals(self) -> None:
+    def test_release_may_cross_pings(self) -> None:
         with tuned(_PING_INTERVAL=0.0005, _NAP_TIME=0):
             for i in range(30):
                 with self.lock(f"{self.name}.{i}", lease=600):

@@ -154,7 +154,7 @@ func (p *Requests) updateClaim(open *Call, res schema.Result) {
 		// A copy that went to an earlier leader may be granted all the same, so withdraw the request.
 		p.undo(c)
 	}
-	if res.Ending != nil {
+	if res.Ending != nil && res.Code != schema.Refused {
 		c.keepEvent(c.endingEvent(res.Fence, res.Locks, res.Ending))
 	}
 	switch res.Code {

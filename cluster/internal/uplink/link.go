@@ -61,7 +61,6 @@ type Link struct {
 	refusedAt time.Time        // zero after a connection was accepted
 
 	leaderless bool // the server's latest message says that it knows no leader
-	ancient    bool // the last welcome lacks Marks, which every release from schema.OldestFormat on sets
 
 	watches *pidwatch.Channel // of the latest connection; only Run's goroutine replaces it
 
@@ -233,13 +232,6 @@ func (l *Link) LastBoot() string {
 	return l.boot
 }
 
-// IsAncient reports whether the server's release is known to be below schema.OldestFormat.
-func (l *Link) IsAncient() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.ancient
-}
-
 // NameIfDead returns the server's name if its process is known to have ended and no new process
 // has answered at its address. Otherwise it returns "".
 func (l *Link) NameIfDead() string {
@@ -288,7 +280,7 @@ func (l *Link) connect(ctx context.Context) error {
 	replaced := l.boot != "" && l.boot != welcome.Boot
 	l.boot, l.clusterID, l.place = welcome.Boot, welcome.Cluster, welcome.Place
 	l.name, l.ended = welcome.Name, false
-	l.leaderless, l.ancient = welcome.Leader.ID == "", !welcome.Marks
+	l.leaderless = welcome.Leader.ID == ""
 	l.rests, l.pinged = false, 0
 	l.conn, l.out = conn, out
 	l.watches = watches

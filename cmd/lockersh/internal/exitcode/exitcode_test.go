@@ -16,9 +16,9 @@ import (
 func TestGrantThatEndsUnheardIsALossOnlyForLockersh(t *testing.T) {
 	table := fsm.New()
 	ask := schema.Acquire{Owner: "ann", Locks: []string{"a"}, Extras: schema.Extras{Notice: 1000}}
-	var refusal string
+	var refusal schema.Result
 	for _, c := range []schema.Command{schema.UseFormat{Format: schema.LatestFormat}, ask, schema.Break{Locks: ask.Locks, By: "root"}, ask} {
-		refusal = table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}}).Results[0].Reason
+		refusal = table.Apply(schema.Entry{Proposals: []schema.Proposal{{Command: c}}}).Results[0]
 	}
 	var asked atomic.Bool
 	server := shtest.FakeServer(t, func(q transport.Request) []byte {
@@ -29,7 +29,7 @@ func TestGrantThatEndsUnheardIsALossOnlyForLockersh(t *testing.T) {
 		if !isRepeat {
 			return nil
 		}
-		return transport.Status{Fault: &transport.Fault{Word: transport.WordRefused, Text: refusal}}.Append(nil, 2)
+		return transport.Status{EndingCause: refusal.Ending.Cause.String(), Fault: &transport.Fault{Word: transport.WordRefused, Text: refusal.Reason}}.Append(nil, 2)
 	})
 	l, err := locker.New(locker.Options{Hosts: []string{server}, Locks: ask.Locks})
 	if err != nil {
