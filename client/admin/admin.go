@@ -178,10 +178,10 @@ func decode[T any](node seek.Server, text []byte) (v T, err error) {
 func (c *Client) fetch(ctx context.Context, r request) (node seek.Server, text []byte, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.options.Timeout, timeout(c.options.Timeout))
 	defer cancel()
-	if node, err = c.choose(ctx, r.path); err == nil {
+	if node, err = c.choose(ctx, r.path, r.body != nil); err == nil {
 		text, err = c.fetchAt(ctx, node, r)
 	}
-	return node, text, err
+	return node, text, c.explainRefusal(node, r, err)
 }
 
 func (c *Client) fetchAt(ctx context.Context, node seek.Server, r request) ([]byte, error) {
@@ -228,7 +228,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	search, cancel := context.WithTimeoutCause(req.Context(), c.options.Timeout, timeout(c.options.Timeout))
 	defer cancel()
 	var resp *http.Response
-	node, err := c.choose(search, req.URL.Path)
+	node, err := c.choose(search, req.URL.Path, req.Method == http.MethodPost)
 	if err == nil {
 		resp, err = c.exchange(req.Context(), node, req)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,17 +23,20 @@ const (
 	// serverTime bounds the search for a server if this host's agent has answered.
 	serverTime = 4 * time.Second
 
+	outputPath = "/v1/output"
+
 	// verdictTime is how long the client keeps its decision for or against this host's node.
 	verdictTime = 10 * time.Second
 )
 
-// choose returns the node for a request with this path. It sends only requests for the status.
-func (c *Client) choose(ctx context.Context, path string) (node seek.Server, err error) {
+// choose returns the node for a request with this path. An order is a request that changes something.
+// choose sends only requests for the status.
+func (c *Client) choose(ctx context.Context, path string, isOrder bool) (node seek.Server, err error) {
 	switch {
 	case c.options.Socket != "":
 		node.Name = c.options.Socket
 	case c.local.Name != "":
-		node, err = c.preferLocal(ctx, c.needsServer(path))
+		node, err = c.preferLocal(ctx, c.needsServer(path), c.needsProof(path, isOrder))
 	case c.nodes.Single():
 		node.Name = c.nodes.Names()[0]
 	default:
@@ -99,11 +103,19 @@ func (c *Client) race(ctx context.Context) (node seek.Server, cluster string, er
 
 // preferLocal chooses between this host's node and the servers of Options.Hosts. This host's node comes
 // first, because by default a node opens its HTTP port only to its own host. With needsServer, an agent comes last.
-func (c *Client) preferLocal(ctx context.Context, needsServer bool) (seek.Server, error) {
-	var localErr error = timeout(c.localTime)
-	if !c.foreign.Load() && !recent(&c.localHung) {
+// With needsProof, a slow node of this host gets more time.
+func (c *Client) preferLocal(ctx context.Context, needsServer, needsProof bool) (seek.Server, error) {
+	patience := c.localTime
+	if needsProof {
+		patience = max(patience, min(seek.LocalPatience, c.options.Timeout/2))
+	}
+	var localErr error = timeout(patience)
+	if !c.foreign.Load() && (needsProof || !recent(&c.localHung)) {
 		var here api.Status
-		here, localErr = c.probe(ctx, c.local, c.localTime)
+		here, localErr = c.probe(ctx, c.local, patience)
+		if localErr == nil {
+			c.localHung.Store(nil)
+		}
 		isOurs := false
 		if localErr == nil {
 			isOurs = c.sameCluster(ctx, here)
@@ -134,8 +146,25 @@ func (c *Client) preferLocal(ctx context.Context, needsServer bool) (seek.Server
 // needsServer reports whether a request would lose rights at an agent, which passes no token or key on.
 func (c *Client) needsServer(path string) bool {
 	aboutNode := path == statusPath || path == readyPath || path == "/healthz" || path == "/metrics" || strings.HasPrefix(path, "/debug/")
-	hasRights := c.options.Token != "" || c.creds != nil && c.creds.Role() == keys.Server
-	return hasRights && !aboutNode
+	return c.hasRights() && !aboutNode
+}
+
+func (c *Client) hasRights() bool {
+	return c.options.Token != "" || c.creds != nil && c.creds.Role() == keys.Server
+}
+
+// needsProof reports whether the answer may depend on the proof of the user, which only the node of this host has.
+func (c *Client) needsProof(path string, isOrder bool) bool {
+	return !c.hasRights() && (path == outputPath || isOrder)
+}
+
+// explainRefusal adds to a server's refusal that this host's node, which could have proven the user, has not answered.
+func (c *Client) explainRefusal(node seek.Server, r request, err error) error {
+	refusal, isAnswer := errors.AsType[*StatusError](err)
+	if isAnswer && refusal.Code == http.StatusForbidden && node != c.local && recent(&c.localHung) && c.needsProof(r.path, r.body != nil) {
+		refusal.Message += "; the node of this host has not answered in time, so try again later"
+	}
+	return err
 }
 
 // preferServer returns a server. If none answers, it returns this host's agent: their HTTP ports may be closed.

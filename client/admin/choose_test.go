@@ -48,3 +48,22 @@ func TestCommandWithATokenGoesOnlyToAServer(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestThatNeedsItsUserWaitsForThisHostsNode(t *testing.T) {
+	var there atomic.Int32
+	c := connect(t, Options{Addrs: []string{fakeNode(t, "live", &there)}, Timeout: time.Minute})
+	c.localTime = time.Nanosecond // this host's node is always too slow for other requests
+	c.local.Name = serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"ready":true,"path":"here"}`) })
+	s, err := c.Status(t.Context())
+	if err != nil || s.Leader != "live" {
+		t.Fatalf("got the status %+v, %v; want that of the server", s, err)
+	}
+	o, err := c.Output(t.Context(), "nightly", 0)
+	if err != nil || o.Path != "here" {
+		t.Errorf("got the output %+v, %v; want that of this host's node", o, err)
+	}
+	_, err = c.Transfer(t.Context(), api.TransferRequest{})
+	if err != nil || there.Load() != 0 {
+		t.Errorf("the server has got %d commands, %v", there.Load(), err)
+	}
+}

@@ -37,7 +37,7 @@ var errNoJobNames = &StatusError{Code: http.StatusNotImplemented, Message: "this
 
 // JobOutput is like [Client.Output] for the last run of the job with this name.
 func (c *Client) JobOutput(ctx context.Context, lock, job string) (api.Output, error) {
-	o, err := call[api.Output](ctx, c, get("/v1/output", "lock", lock, "job", job))
+	o, err := call[api.Output](ctx, c, get(outputPath, "lock", lock, "job", job))
 	if err == nil && job != "" && o.Run.Job == "" {
 		return api.Output{}, errNoJobNames
 	}
@@ -47,7 +47,7 @@ func (c *Client) JobOutput(ctx context.Context, lock, job string) (api.Output, e
 // Output returns the end of the output of a run with lockersh --log. The fence 0 means the run that ended
 // last, or a running one if none has ended. It is for the run's user, and for operators.
 func (c *Client) Output(ctx context.Context, lock string, fence uint64) (api.Output, error) {
-	return call[api.Output](ctx, c, get("/v1/output", "lock", lock, "fence", strconv.FormatUint(fence, 10)))
+	return call[api.Output](ctx, c, get(outputPath, "lock", lock, "fence", strconv.FormatUint(fence, 10)))
 }
 
 // Dismiss closes the open failures and the overdue runs of jobs. It is for the jobs' user, and for administrators.

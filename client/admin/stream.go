@@ -40,7 +40,7 @@ func (c *Client) download(ctx context.Context, r request, silence time.Duration)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer time.AfterFunc(c.options.Timeout, func() { cancel(timeout(c.options.Timeout)) }).Stop()
 	d = &download{cancel: cancel, explain: func(err error) error { return c.failed(ctx, d.node, err) }}
-	if d.node, err = c.choose(ctx, r.path); err == nil {
+	if d.node, err = c.choose(ctx, r.path, r.body != nil); err == nil {
 		d.body, err = c.send(ctx, d.node, r)
 	}
 	if err != nil {
