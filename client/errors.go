@@ -43,8 +43,8 @@ var (
 	// id has replaced this one.
 	ErrSuperseded = locker.ErrSuperseded
 
-	// ErrSkipped is returned by Lock with Options.Once when another run has done the work. With Options.Try,
-	// that run may still be going on. If that run has ended without a success, the error is a [*RunFailedError] instead.
+	// ErrSkipped is returned by Lock with Options.Once when another run has done the work.
+	// If that run has ended without a success, the error is a [*RunFailedError] instead.
 	ErrSkipped = locker.ErrSkipped
 
 	// ErrReplaced is returned by Lock with Options.Newest. The error's text names the successor.

@@ -108,6 +108,9 @@ func (s *script) command() schema.Command {
 			if s.table.format >= schema.FormatCheckpoints && s.next(3) == 0 {
 				return schema.NoteCheckpoint{Owner: s.owner(), Fence: h.Fence, Turn: uint64(1 + s.next(5)), Saved: uint64(s.next(3)), Continues: s.next(2) == 0}
 			}
+			if s.table.format >= schema.FormatOnceStatus && h.Run != nil && s.next(2) == 0 {
+				return schema.KeptBy{Fence: h.Fence, Text: s.owner(), Kind: fact.KeptCutShort, Exit: []schema.Exit{schema.Accepted(0), schema.Exited(3), schema.ExitDied}[s.next(3)]}
+			}
 			if s.table.format >= schema.FormatFacts && s.next(3) == 0 {
 				return schema.KeptBy{Fence: h.Fence, Text: s.owner(), Kind: []fact.Kept{fact.KeptWrites, fact.KeptCutShort}[s.next(2)]}
 			}

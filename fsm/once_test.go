@@ -114,3 +114,93 @@ func TestOnlyASuccessThatClosesTheFailureRepairsARun(t *testing.T) {
 		}
 	}
 }
+
+func TestTryThatMeetsItsRunningJobIsBusy(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		format  uint64
+		after   schema.Millis
+		retry   bool
+		want    schema.Code
+		running bool
+	}{
+		{"in the window", schema.FormatOnceStatus, 1000, false, schema.Busy, true},
+		{"with Retry", schema.FormatOnceStatus, 1000, true, schema.Busy, true},
+		{"after the window", schema.FormatOnceStatus, aDay, false, schema.Busy, false},
+		{"in the format before", schema.FormatOnceStatus - 1, 1000, false, schema.Skipped, false},
+	} {
+		b := newJobBench(t, c.format)
+		b.do(onceCall("backup", 1))
+		b.now += c.after
+		try := onceCall("backup", 2)
+		try.Block, try.Retry = false, c.retry
+		if got := b.do(try); got.Code != c.want || got.Running != c.running || b.openFailures() != 0 {
+			t.Errorf("%s: got %+v and %d failures", c.name, got, b.openFailures())
+		}
+	}
+}
+
+func TestOtherLineOfTheRunsHostIsAnotherJob(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(run, call *schema.Acquire)
+		want   schema.Code
+	}{
+		"the same line":         {func(_, _ *schema.Acquire) {}, schema.Skipped},
+		"other arguments":       {func(_, call *schema.Acquire) { call.Call.Digest++ }, schema.Refused},
+		"those of another host": {func(_, call *schema.Acquire) { call.Call.Digest, call.Process.Host = 77, "other" }, schema.Skipped},
+		"a name for one":        {func(_, call *schema.Acquire) { call.Call.Digest, call.ImpliedName = 77, false }, schema.Refused},
+		"one name for both": {func(run, call *schema.Acquire) {
+			call.Call.Digest, run.ImpliedName, call.ImpliedName = 77, false, false
+		}, schema.Skipped},
+	} {
+		for format, want := range map[uint64]schema.Code{schema.FormatOnceStatus - 1: schema.Skipped, schema.FormatOnceStatus: c.want} {
+			b := newJobBench(t, format)
+			run, call := onceCall("manage", 1), onceCall("manage", 2)
+			c.change(&run, &call)
+			b.run(run, 5, schema.ExitSuccess)
+			if got := b.do(call); got.Code != want {
+				t.Errorf("%s in format %d: got %+v, want %v", name, format, got, want)
+			}
+		}
+	}
+}
+
+func TestLeftWorkDoesNotDelayTheResult(t *testing.T) {
+	for exit, want := range map[schema.Exit]schema.Exit{schema.Accepted(24): schema.ExitUnknown, schema.Exited(3): schema.Exited(3), schema.ExitDied: schema.ExitDied} {
+		b := newJobBench(t, schema.FormatOnceStatus)
+		fence := b.do(onceCall("backup", 1)).Fence
+		retry := onceCall("backup", 3)
+		retry.Retry = true
+		b.do(onceCall("backup", 2))
+		b.do(retry)
+		b.do(schema.KeptBy{Fence: fence, Text: "sleep (7)", Exit: exit})
+		b.do(schema.KeptBy{Fence: fence, Text: "sleep (8)"}) // a node knows no status
+		retries := b.m.QueueLen("db") == 1
+		if late := b.do(onceCall("backup", 4)); late.Code != schema.Skipped || late.RunExit != want {
+			t.Errorf("%v: a later call got %+v", exit, late)
+		}
+		if b.m.QueueLen("db") > 1 || retries == exit.Accepted() || b.m.Hold(fence) == nil {
+			t.Errorf("%v: %d calls wait, and the hold is %v", exit, b.m.QueueLen("db"), b.m.Hold(fence))
+		}
+	}
+}
+
+func TestHandledErrorOpensAFailureOnlyForANamedJob(t *testing.T) {
+	for name, want := range map[string]uint64{"": 0, "export": 1} {
+		b := newJobBench(t, schema.FormatHandled)
+		a := onceCall("web", 1)
+		a.Once, a.ImpliedName, a.Call.Name = 0, false, name
+		b.run(a, 5, schema.Handled(1))
+		if got := b.openFailures(); got != want {
+			t.Errorf("job name %q: got %d open failures, want %d", name, got, want)
+		}
+		b.run(a, 5, schema.Exited(137))
+		if got := b.openFailures(); got != want+1 {
+			t.Errorf("job name %q: got %d open failures after a kill", name, got)
+		}
+	}
+	old, err := schema.ForFormat(schema.Release{Fence: 1, Exit: schema.Handled(255)}, schema.FormatHandled-1)
+	if err != nil || old.(schema.Release).Exit != schema.Exited(255) {
+		t.Errorf("the format before got %+v, %v", old, err)
+	}
+}

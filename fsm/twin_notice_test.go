@@ -160,7 +160,13 @@ func (t *twin) keptBy(c schema.KeptBy) schema.Result {
 	if c.Kind == "cut_short" && c.Text != "" && h.RestDue() == 0 {
 		h.SetRestDue(t.now + 30_000)
 	}
-	return schema.Result{Fence: h.Fence, Locks: h.Locks}
+	r := schema.Result{Fence: h.Fence, Locks: h.Locks}
+	if c.Exit != schema.ExitUnknown && h.CommandExit() == schema.ExitUnknown && h.Run != nil && h.Run.Once {
+		h.SetCommandExit(c.Exit)
+		t.skip()
+		t.settle()
+	}
+	return r
 }
 
 func (t *twin) noteOutside(c schema.NoteOutside) schema.Result {

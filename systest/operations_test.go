@@ -202,7 +202,7 @@ func (o *operator) pause() {
 
 	n2 := o.farm.Nodes[1]
 	o.do("empty a host", "^Paused: host "+regexp.QuoteMeta(n2.Hostname())+`\. Still held: 0`)
-	o.shell().on(n2).run("lockersh --lock db/main --try true").expect(75, regexp.QuoteMeta("(drained); see lockctl pauses"))
+	o.shell().on(n2).run("lockersh --lock db/main --try true").expect(75, regexp.QuoteMeta("(drained); this host gets no locks, because "))
 	o.expect(0, "", "lockersh --lock db/main --try true")
 	o.do("empty a host", "Resumed")
 }

@@ -42,3 +42,8 @@ func parseAlive(rest []byte) (Reply, error) {
 	}
 	return Reply{Kind: ReplyAlive, Within: within}, nil
 }
+
+// AppendAwaitsResult tells a waiter with Once whether it waits for the result of its job's run, or for the lock.
+func AppendAwaitsResult(dst []byte, awaits bool) []byte {
+	return appendBool(dst, "awaits_result", awaits)
+}

@@ -80,7 +80,17 @@ func (j *fateJob) sharesScheduleWith(r *fateJob) bool {
 func (j *fateJob) isSameOnceJob(r *fateJob) bool {
 	bothNamed := j.givenName() != "" && r.givenName() != ""
 	areAlike := j.user() == r.user() && j.request.Command == r.request.Command && j.usesDo() == r.usesDo()
-	return bothNamed || areAlike
+	// A pod may have a host name of its own, and the format before an upgrade ignores the arguments.
+	isOtherLine := j.mayBeOtherLineThan(r) && !j.has("pod") && !r.has("pod") && j.host.upgradeAt == 0
+	return bothNamed || areAlike && !isOtherLine
+}
+
+// mayBeOtherLineThan reports whether one host has made two calls with other arguments, and no names make them one job.
+func (j *fateJob) mayBeOtherLineThan(r *fateJob) bool {
+	bothNamed := j.givenName() != "" && r.givenName() != ""
+	hasTestsArguments := j.has("program")
+	differs := hasTestsArguments != r.has("program") || !hasTestsArguments && !slices.Equal(j.arguments(), r.arguments())
+	return !bothNamed && j.host == r.host && differs
 }
 
 // mayBeSkippedBy reports whether a run of r does the work of the call.
@@ -88,8 +98,8 @@ func (j *fateJob) mayBeSkippedBy(r *fateJob) bool {
 	return j.sharesScheduleWith(r) && j.isSameOnceJob(r)
 }
 
-// awaitsResult reports whether a skip must tell the call how the run has ended.
-func (j *fateJob) awaitsResult() bool { return !j.request.Try }
+// awaitsResult reports whether a skip must tell the call how the run has ended. Only before an upgrade does a running job skip a try.
+func (j *fateJob) awaitsResult() bool { return !j.request.Try || j.host.upgradeAt == 0 }
 
 // hasTimedOutBehindItsRun is true only if the table has seen the call give up while the run of its job held the lock.
 func (j *fateJob) hasTimedOutBehindItsRun() bool {
@@ -363,7 +373,8 @@ var refusalExcuses = []excuse{
 	}},
 	{statusesPage, "`--once` has met the run of [another program or user]", func(j *fateJob, _ *holdFate) bool {
 		return j.request.Once > 0 && j.isRefusedWith(locker.ErrRefused) && j.hasRival(func(r *fateJob) bool {
-			return j.sharesScheduleWith(r) && !j.isSameOnceJob(r) && r.lastHold().job != nil
+			mayBeOtherJob := !j.isSameOnceJob(r) || j.mayBeOtherLineThan(r)
+			return j.sharesScheduleWith(r) && mayBeOtherJob && r.lastHold().job != nil
 		})
 	}},
 	{lockershPage, "A run counts from the grant, so the job may not run at all if its host dies just then", func(j *fateJob, _ *holdFate) bool {

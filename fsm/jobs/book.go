@@ -179,7 +179,8 @@ func (j *Result) Scheduled() bool { return j.once }
 func (j *Result) note(run *Run, once bool) {
 	verdict := run.Verdict()
 	j.Repeated = j.Repeated || j.Last != nil && j.Last.Fence != run.Fence
-	j.Expected = j.Expected || !run.Job.Attended && verdict != schema.VerdictUnknown
+	isWatched := run.Job.Attended || run.isHandled()
+	j.Expected = j.Expected || !isWatched && verdict != schema.VerdictUnknown
 	j.Last, j.Retired, j.once = run, false, j.once || once
 	if verdict != schema.VerdictFailed {
 		j.served = run.Ended

@@ -63,4 +63,6 @@
 //
 // From format 16 on, a clean end closes only the lost grants of its own request. A success also closes the refused
 // command lines of its name, whatever its program is, and those under request.RefusedLineLock.
+//
+// From format 17 on, a run without a job name opens no failure if its program releases it with [schema.Handled].
 package jobs

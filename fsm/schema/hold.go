@@ -404,6 +404,18 @@ type trouble struct {
 	attachSent uint64 // Renew.Sent of the latest attachment; most holds never leave their first connection
 	holderSeal Seal   // only the holds of scripts have one; needs format 16
 	within     Fence  // only steps have one; needs format 16
+
+	commandExit Exit // needs format 17
+}
+
+// CommandExit returns the first KeptBy.Exit of a run with Once, or else ExitUnknown.
+func (h *Hold) CommandExit() Exit { return h.troubles().commandExit }
+
+// SetCommandExit sets the result of [Hold.CommandExit].
+func (h *Hold) SetCommandExit(e Exit) {
+	t := h.troubles()
+	t.commandExit = e
+	h.setTrouble(t)
 }
 
 // HolderSeal returns Acquire.HolderSeal of its user's latest request that had one.

@@ -158,6 +158,16 @@ func (c *KeptBy) kindFields(f *wire.Fields) {
 	}
 }
 
+// exitFields are the fields of kindKeptByExit.
+func (c *KeptBy) exitFields(f *wire.Fields) {
+	c.fields(f)
+	f.Text((*string)(&c.Kind), fact.MaxKind, "kind of processes")
+	ExitField(f, &c.Exit)
+	if f.Reads && c.Exit == ExitUnknown {
+		f.Reader.Fail("a list of processes without its exit status")
+	}
+}
+
 // writesFields are the fields of kindNoteWarningWrites.
 func (c *NoteWarning) writesFields(f *wire.Fields) {
 	c.fields(f)
@@ -281,11 +291,18 @@ type KeptBy struct {
 	Fence Fence
 	Text  string
 	Kind  fact.Kept `json:",omitempty"` // what Text names, for programs; it is dropped below format 13
+
+	// Exit says how the command has ended, if Text names only left work. For a run with Once, that is the result
+	// of the calls that it skips. It is dropped below [FormatOnceStatus].
+	Exit Exit `json:",omitempty"`
 }
 
 func (Move) kind() byte { return kindMove }
 
 func (c KeptBy) kind() byte {
+	if c.Exit != ExitUnknown {
+		return kindKeptByExit
+	}
 	if c.Kind != "" {
 		return kindKeptByKind
 	}
@@ -303,8 +320,11 @@ func (c Move) validate() error {
 }
 
 func (c KeptBy) validate() error {
-	if c.Fence == 0 {
+	switch {
+	case c.Fence == 0:
 		return errFence
+	case c.Exit > maxExit:
+		return errors.New("the exit status is above 255")
 	}
 	return cmp.Or(wire.CheckText("owner", c.Owner, MaxOwner), wire.CheckText("list of processes", c.Text, MaxKeptBy),
 		wire.CheckText("kind of processes", string(c.Kind), fact.MaxKind))

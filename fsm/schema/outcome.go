@@ -53,6 +53,7 @@ type Result struct {
 	// These fields are zero below format 7.
 	Takes        []uint32      `json:",omitempty"` // with Slots: see Detail.Takes
 	Behind       bool          `json:",omitempty"` // Busy: Owner is a waiter
+	Running      bool          `json:",omitempty"` // Busy: Owner has the run whose result a request with Once and Block would await
 	QueueNumbers []QueueNumber `json:",omitempty"` // Cancel: the waiters that have ended
 
 	Left []uint32 `json:",omitempty"` // RenewHolds: the positions of the skipped renewals, from 0 and rising

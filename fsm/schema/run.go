@@ -69,6 +69,10 @@ const FormatOnceJobs = 15
 // skips only requests of the same job. It is also the first with Run.Described.
 const FormatOnceResults = 16
 
+// FormatOnceStatus is the first format with Result.Running and KeptBy.Exit. It is also the first in which the other
+// calls of a run's own host are other jobs, unless they have its name.
+const FormatOnceStatus = 17
+
 // SkipStatus returns the exit status for a call that was skipped with this Result.RunExit.
 func (e Exit) SkipStatus() uint8 {
 	if e == ExitDied {
@@ -186,7 +190,7 @@ func (a Moment) Until(b Moment) Millis {
 	return span
 }
 
-// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited], [Unstarted] or [Accepted].
+// Exit says how the command of a run has ended. It is one of the constants, or made by [Exited], [Unstarted], [Accepted] or [Handled].
 type Exit uint16
 
 const (
@@ -208,7 +212,9 @@ const (
 	ExitDied = lastAccepted + 1
 	ExitLeft = ExitDied + 1
 
-	maxExit = ExitLeft
+	exitHandled = ExitLeft + 1
+
+	maxExit = exitHandled + 255
 )
 
 // FormatUnstarted is the first format with [Unstarted].
@@ -228,6 +234,21 @@ func Accepted(status uint8) Exit { return exitAccepted + Exit(status) }
 // Accepted reports whether e was made by [Accepted].
 func (e Exit) Accepted() bool { return e >= exitAccepted && e <= lastAccepted }
 
+// FormatHandled is the first format with [Handled].
+const FormatHandled = 17
+
+// Handled returns the Exit for work that has ended with an error, which a library passes on to its living program. The
+// run has failed, but it opens a failure only if its job has a name. Below [FormatHandled], it becomes [Exited].
+func Handled(status uint8) Exit {
+	if status == 0 {
+		return ExitSuccess
+	}
+	return exitHandled + Exit(status)
+}
+
+// Handled reports whether e was made by [Handled].
+func (e Exit) Handled() bool { return e >= exitHandled }
+
 // AwaitsStatus reports whether a release that comes after the end of the hold may still replace e.
 func (e Exit) AwaitsStatus() bool { return e == ExitUnknown || e == ExitDied || e == ExitLeft }
 
@@ -239,6 +260,8 @@ func (e Exit) Status() (status uint8, known bool) {
 	switch {
 	case e == ExitSaved, e == ExitDied, e == ExitLeft:
 		return 0, false
+	case e.Handled():
+		return uint8(e - exitHandled), true
 	case e.Accepted():
 		return uint8(e - exitAccepted), true
 	case e.Unstarted():

@@ -72,7 +72,7 @@ func ValidateLogged(c Command) error {
 }
 
 func (c Release) validate() error {
-	if c.Exit > ExitDied {
+	if c.Exit == ExitLeft || c.Exit > maxExit {
 		return errors.New("the exit status is above 255")
 	}
 	return cmp.Or(wire.CheckText("owner", c.Owner, MaxOwner), checkNames(c.Locks))

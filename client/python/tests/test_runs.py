@@ -6,7 +6,7 @@ import json
 
 from support import PATIENCE, Case, ask, in_thread, private, tuned
 
-from lockerd import Deadlock, Lock, Lost, RunFailed, Skipped, Unavailable, any_of
+from lockerd import Busy, Deadlock, Lock, Lost, RunFailed, Skipped, Unavailable, any_of
 
 
 class Runs(Case):
@@ -24,7 +24,7 @@ class Runs(Case):
         with Lock(self.name, once=600):
             waiter = in_thread(Lock(self.name, once=600).__enter__)
             self.await_table("hold", "waiter")
-            self.assertRaises(Skipped, in_thread(Lock(self.name, timeout=0, once=600).__enter__).result, PATIENCE)
+            self.assertRaises(Busy, in_thread(Lock(self.name, timeout=0, once=600).__enter__).result, PATIENCE)
             self.assertRaises(Deadlock, Lock(self.name, once=600).__enter__)
         self.assertRaises(Skipped, waiter.result, PATIENCE)
         self.assertRaises(Skipped, Lock(self.name, once=600).__enter__)

@@ -217,7 +217,7 @@ func (k *Txn) Skips(a *schema.Acquire, asked schema.Moment) (answer schema.Resul
 	if run != nil && !k.isOfJob(run, a) {
 		own := k.ownRun(&h, a)
 		if own == nil || !k.Covers(&own.Start, asked, a.Once) {
-			return identityOfRun(run).refusal(), k.Covers(&run.Start, asked, a.Once)
+			return k.identityOfRun(run).refusal(k.identityOfRequest(a)), k.Covers(&run.Start, asked, a.Once)
 		}
 		run = own
 	}

@@ -41,6 +41,12 @@
 // Also from format 16 on, a run skips only requests of the same job. If one of the two has no given name, they need the same
 // user and Command. Otherwise the request is refused, and has failed. A run that has ended in an earlier format skips all.
 //
+// From format 17 on, these rules change:
+//
+//   - If one of the two has no given name, a request from the run's own host also needs the same Call.Digest.
+//   - A request without Block that meets the running job is Busy, with Result.Running.
+//   - When only left work keeps the hold, the result is that of its command: see [schema.KeptBy].Exit.
+//
 // The table's clock (see Time) falls behind at each election: the new leader continues from the
 // time of the last entry, however long ago that was. So the age of a run is also measured in Unix
 // time, which the leader writes into each entry. The larger of the two ages counts.

@@ -1,12 +1,22 @@
 package keep
 
-import "github.com/lockerd/lockerd/internal/rules/fact"
+import (
+	"time"
+
+	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/transport"
+)
 
 // restOfJob describes the containers and processes that keep a hold after its command. It is zero if there are none.
 type restOfJob struct {
 	kind  fact.Kept
 	names string
+	exit  transport.Exit // of the command, if the rest is only left work of a run with --once; otherwise zero
 }
+
+// settleTime is how long left work must last before the command's status counts as the job's result. Most such work
+// is the end of a pipeline, which the users of that result may need.
+const settleTime = time.Second
 
 func (j Job) rest() restOfJob {
 	containers, terms := j.withOutside(j.AskRelay().Containers), j.terms.get()
@@ -16,15 +26,25 @@ func (j Job) rest() restOfJob {
 	isLeftWork := terms.WaitSession && containers.Trouble == "" // in trouble, a container may have ended long ago
 	containersGoOn := len(containers.Running) > 0 && !terms.AnyEnd && !isLeftWork
 	goesOn := terms.WaitAll || containersGoOn
+	var exit transport.Exit
+	switch {
+	case !ended, !terms.RunsOnce:
+	case !succeeded:
+		exit = transport.Exit{Known: true, Status: uint8(status)}
+	case cutShort: // a command that was told to stop may end with any status
+		exit = transport.Exit{Died: true}
+	case !terms.Flushes: // otherwise the file server may yet refuse the writes
+		exit = transport.Exit{Known: true, Status: uint8(status), Success: true}
+	}
 	switch {
 	case names == "":
 		return restOfJob{}
 	case cutShort, containers.Outside:
-		return restOfJob{fact.KeptCutShort, names}
+		return restOfJob{fact.KeptCutShort, names, exit}
 	case succeeded && goesOn:
-		return restOfJob{fact.KeptIntended, names}
+		return restOfJob{kind: fact.KeptIntended, names: names}
 	case ended && terms.WaitSession: // nobody has asked for this work, so it must reach the alarm too
-		return restOfJob{fact.KeptCutShort, names}
+		return restOfJob{fact.KeptCutShort, names, exit}
 	}
-	return restOfJob{fact.KeptLeftovers, names}
+	return restOfJob{kind: fact.KeptLeftovers, names: names}
 }

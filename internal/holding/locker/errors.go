@@ -40,6 +40,9 @@ var (
 	// ErrPaused wraps ErrBusy, and has its text. Nobody holds the lock, but its grants are stopped, as by lockctl pause or drain.
 	ErrPaused = fmt.Errorf("%w", ErrBusy)
 
+	// ErrRunning wraps ErrBusy, and has its text. The holder is the run whose result Options.Once would await without Options.Try.
+	ErrRunning = fmt.Errorf("%w", ErrBusy)
+
 	// ErrRefused is returned when the server refuses a request. The error's text gives the
 	// server's reason.
 	ErrRefused = errors.New("the lock server refused")
@@ -48,8 +51,8 @@ var (
 	// id has replaced this one.
 	ErrSuperseded = errors.New("another request with the same owner and request id has replaced this one")
 
-	// ErrSkipped is returned by Lock with Options.Once when another run has done the work. With Options.Try,
-	// that run may still be going on. If that run has ended without a success, the error is a [*RunFailedError] instead.
+	// ErrSkipped is returned by Lock with Options.Once when another run has done the work.
+	// If that run has ended without a success, the error is a [*RunFailedError] instead.
 	ErrSkipped = errors.New("skipped")
 
 	// ErrReplaced is returned by Lock with Options.Newest. The error's text names the successor.

@@ -22,12 +22,18 @@ type (
 
 // KeptFor is [Locker.KeptBy] with a kind.
 func (l *Locker) KeptFor(ctx context.Context, kind KeptKind, text string) error {
+	return l.KeptAfter(ctx, transport.Exit{}, kind, text)
+}
+
+// KeptAfter is [Locker.KeptFor] for left work, and also says how the command has ended. With Options.Once, the calls
+// that wait for the run's result then end with that status.
+func (l *Locker) KeptAfter(ctx context.Context, exit transport.Exit, kind KeptKind, text string) error {
 	h, err := l.liveHold("knows only one process of a hold")
 	if err != nil {
 		return err
 	}
 	q := l.newRequest(transport.VerbKeptBy)
-	q.Processes = oneLine(text, '?', transport.MaxProcesses)
+	q.Processes, q.Exit = oneLine(text, '?', transport.MaxProcesses), exit
 	q.Facts = &fact.Facts{Kept: KeptKind(oneLine(string(kind), '?', fact.MaxKind))}
 	return h.amend(ctx, q)
 }

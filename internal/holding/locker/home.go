@@ -20,6 +20,9 @@ const (
 	maxHomePause = 20 * time.Second
 )
 
+// renewalShares divides the limit of a hold. One renewal makes two requests, so a silent home costs an eighth of that time.
+const renewalShares = 16
+
 // home is the node of the client's own host.
 type home struct {
 	name string // empty if the client has none
@@ -75,6 +78,9 @@ func (l *Locker) homePatience(ctx context.Context) time.Duration {
 		return 0
 	}
 	patience := l.opts.timesUnder(l.MoveAfter()).HomePatience(seek.LocalPatience)
+	if l.opts.RenewsLimit && l.opts.HoldLimit > 0 {
+		patience = min(patience, l.opts.HoldLimit/renewalShares)
+	}
 	if end, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(end)/2)
 	}

@@ -47,3 +47,14 @@ func TestChecksOfTheHomeAreSpreadOut(t *testing.T) {
 		t.Errorf("200 clients check in only %d different seconds", len(seconds))
 	}
 }
+
+func TestRenewalOfALimitLeavesASilentHomeInTime(t *testing.T) {
+	server := fakeserver.Start(t, 2, nil)
+	for _, limit := range []time.Duration{2 * time.Second, 6 * time.Second, 30 * time.Second} {
+		l := newLocker(t, Options{HoldLimit: limit, RenewsLimit: true}, server)
+		l.home.name = server.Addr()
+		if got := l.homePatience(t.Context()); 2*got > limit/8 {
+			t.Errorf("with a limit of %v, each of two requests waits for %v", limit, got)
+		}
+	}
+}

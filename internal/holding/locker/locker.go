@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/conn/seek"
 	"github.com/lockerd/lockerd/internal/conn/tie"
 	"github.com/lockerd/lockerd/pidprobe"
@@ -41,9 +42,10 @@ type Locker struct {
 	closing   atomic.Bool                             // Close has been called
 	interrupt atomic.Pointer[context.CancelCauseFunc] // ends the latest call of Lock
 
-	waitedFor atomic.Pointer[string] // see WaitedFor
-	inQueue   atomic.Bool            // see InQueue
-	news      atomic.Pointer[news]   // see Obstacles
+	waitedFor atomic.Pointer[string]    // see WaitedFor
+	inQueue   atomic.Bool               // see InQueue
+	news      atomic.Pointer[news]      // see Obstacles
+	drainMet  atomic.Pointer[api.Pause] // see DrainMet
 
 	hasLooked atomic.Bool               // see lookForNode
 	sawNoNode atomic.Pointer[time.Time] // likewise
@@ -204,6 +206,12 @@ func (l *Locker) Unlock(ctx context.Context) error { return l.unlockWith(ctx, tr
 // Finish is Unlock for a run (Options.Record or Options.Once). It also reports the exit status.
 func (l *Locker) Finish(ctx context.Context, status uint8) error {
 	return l.unlockWith(ctx, transport.Exit{Known: true, Status: status})
+}
+
+// FinishHandled is Finish for work whose error a library passes on to its program. Unless the job has a name, the
+// failure of the run alarms nobody.
+func (l *Locker) FinishHandled(ctx context.Context, status uint8) error {
+	return l.unlockWith(ctx, transport.Exit{Known: true, Status: status, Handled: true})
 }
 
 // Undo is Unlock for a run whose work has not begun. The hold then does not count as a run.

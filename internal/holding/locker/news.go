@@ -42,6 +42,9 @@ func (l *Locker) Drain() (drain api.Pause, ok bool) {
 	return *n.drain, true
 }
 
+// DrainMet returns the drain that held back the last [Locker.Lock] when it gave up, or nil.
+func (l *Locker) DrainMet() *api.Pause { return l.drainMet.Load() }
+
 func (a *attempt) wantedNews() transport.News {
 	switch {
 	case a.opts.Try:
@@ -52,11 +55,12 @@ func (a *attempt) wantedNews() transport.News {
 	return transport.NewsOwn
 }
 
-// noteNews handles the lines "hold", "drained" and "alive".
+// noteNews handles the lines "hold", "drained", "awaits_result" and "alive".
 func (a *attempt) noteNews(c *conn, r transport.Reply) {
 	switch r.Kind {
 	case transport.ReplyAlive:
 		a.heard.until = time.Now().Add(min(r.Within, maxCheckPause))
+		a.drainMet.Store(a.heard.drain)
 		a.news.Store(new(a.heard))
 		c.overdue.postpone(a.heard.until)
 		a.heard = news{}
@@ -64,7 +68,10 @@ func (a *attempt) noteNews(c *conn, r transport.Reply) {
 		var drain api.Pause
 		if json.Unmarshal([]byte(r.Text), &drain) == nil {
 			a.heard.drain = &drain
+			a.drainMet.Store(&drain)
 		}
+	case transport.ReplyAwaitsResult:
+		a.awaitsResult.Store(r.AwaitsResult)
 	default:
 		var h HoldInfo
 		err := json.Unmarshal([]byte(r.Text), &h)

@@ -39,7 +39,9 @@ func (l *Locker) Reserve(ctx context.Context, keep func(Reservation) error) erro
 	taker := l.sibling(o)
 	defer taker.Close()
 	err := taker.Lock(ctx)
-	if l.inQueue.Store(taker.InQueue()); err != nil {
+	l.inQueue.Store(taker.InQueue())
+	l.drainMet.Store(taker.DrainMet())
+	if err != nil {
 		return err
 	}
 	g := taker.Grant()

@@ -90,7 +90,7 @@ func (a *attempt) hasTimedOut() bool {
 // failure returns what the withdrawal must carry, or nil if the call has not failed.
 func (a *attempt) failure() *Failure {
 	if a.hasTimedOut() {
-		return &Failure{Err: ErrTimeout, Status: timeoutStatus, Reason: "its time limit has ended the wait"}
+		return errTimedOut
 	}
 	f, _ := errors.AsType[*Failure](a.cause())
 	return f

@@ -105,7 +105,7 @@ func holdDetails(h api.Hold) (lines []string) {
 	return lines
 }
 
-// Obstacle returns the end of a line about a busy lock: its slots, its cap, and the first reason of a holder.
+// Obstacle returns the end of a line about a busy lock: its slots, its cap, who has stopped its grants, and the first reason of a holder.
 // The text is empty, or begins with a semicolon.
 func Obstacle(why api.Why) (text string) {
 	if why.Used > 0 && why.Slots > 0 {
@@ -121,6 +121,12 @@ func Obstacle(why api.Why) (text string) {
 		text += "; 1 slot is stopped (see lockctl pauses)"
 	} else if why.Stopped > 1 {
 		text += fmt.Sprintf("; %d slots are stopped (see lockctl pauses)", why.Stopped)
+	}
+	if len(why.SlotStops) > 0 {
+		text += "; " + slotStop(why.SlotStops[0])
+	}
+	if stop := GrantStop(why); stop != "" {
+		text += "; " + stop
 	}
 	for _, h := range why.Holders {
 		if h.Reason != "" {

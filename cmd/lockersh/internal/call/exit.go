@@ -29,14 +29,15 @@ func (s *Call) End(code int, err error) int {
 		s.explainNotFound()
 	}
 	start, notStarted := errors.AsType[*job.StartError](err)
-	isBusy := errors.As(err, new(exitcode.Busy))
+	busy, isBusy := errors.AsType[exitcode.Busy](err)
+	meetsItsJob := errors.Is(busy.Err, locker.ErrRunning) && !s.Opt.Verbose && !outlet.IsUsableTerminal(syscall.Stderr)
 	switch {
 	case errors.Is(err, locker.ErrSkipped):
 		if s.Opt.Verbose {
 			fmt.Fprintln(outlet.Stderr(), "lockersh:", err)
 		}
 		return 0
-	case err == nil, s.Opt.SilentIfBusy && isBusy, s.Opt.Quiet && (isBusy || errors.Is(err, exitcode.ErrInputEnded)):
+	case err == nil, meetsItsJob, s.Opt.SilentIfBusy && isBusy, s.Opt.Quiet && (isBusy || errors.Is(err, exitcode.ErrInputEnded)):
 		return code
 	case notStarted && errors.Is(err, syscall.ENOENT) && len(s.Command.Argv) == 1 && strings.Contains(start.Name, " "):
 		err = fmt.Errorf("%w; to run this text with a shell, leave out --", err)

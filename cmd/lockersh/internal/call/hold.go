@@ -30,7 +30,7 @@ func (s *Call) HolderTerms() holder.Terms {
 		Lease: s.Request.Lease, Failover: s.Request.Failover,
 		Success: s.Opt.Success,
 		Grace:   s.Command.Grace, LostSignal: s.Command.LostSignal, WaitAll: s.Command.WaitAll, WaitSession: s.Command.WaitSession, AnyEnd: s.Command.AnyEnd,
-		Flushes: s.Files.NeedFlush(), AcceptsLateWrites: s.Opt.AcceptLateWrites, FirstProcess: os.Getpid() == 1,
+		Flushes: s.Files.NeedFlush(), RunsOnce: s.Request.Once != 0, AcceptsLateWrites: s.Opt.AcceptLateWrites, FirstProcess: os.Getpid() == 1,
 	}
 	if s.Opt.Batch != nil {
 		t.Checkpoints = holder.Checkpoints{

@@ -21,7 +21,13 @@ func TestOnceEndsWithZeroOnlyIfItsOwnWorkIsDone(t *testing.T) {
 		"success": {`start; queue export; finish 0; tail -1 second; grep -c ^ran second`, `status 0\n0`},
 		// The timeout outlasts the run's first renewal, which proves its start.
 		"timeout":         {`start; once --quiet --timeout 1.5 -- sh export; finish 0`, `status 75`},
-		"try":             {`start; once --try -- sh export; finish 3`, `status 0`},
+		"try":             {`start; once --try -- sh export; once -n -- sh export; once -n -E 0 -- sh export; finish 3; once -n -- sh export`, `status 75\nstatus 1\nstatus 0\nlockersh: skipped: .*\nstatus 3`},
+		"other arguments": {`once -- sh backup a; once -- sh backup a; once -- sh backup b`, `ran\nstatus 0\nstatus 0\nlockersh: .*other arguments.* --job.*\nstatus 69`},
+		"left work":       {`leave() { once "sh export >/dev/null & exit $1" 2>&1; }; leave 0 >first; leave 0; A=$B; leave 3 >first; leave 3; finish 0`, `(lockersh: waiting: .*\n)?status 0\n(lockersh: waiting: .*\n)?lockersh: skipped: .*\nstatus 3`},
+		"awaited work":    {`all() { once --quiet --wait-all "$@" 'sh export & exit 0'; }; all >first & await test -e began; all --timeout 4; finish 0`, `status 75`},
+		// The first waiter is still there when a later one has timed out.
+		"default timeout": {`printf '[lockersh]\ntimeout = "0.5s"\n' >site; start; export LOCKERD_CLIENT_CONFIG=$PWD/site; queue export
+			once --quiet --job other -- true; once --quiet --timeout 2 -- sh export; finish 0; tail -1 second`, `status 75\nstatus 75\nstatus 0`},
 		"another program": {`start; queue backup; finish 0; tail -1 said; tail -1 second; once -- sh backup`, `(lockersh: .*"sh export".* --job.*\nstatus 69\n?){2}`},
 		"inside its run":  {`once --job j -- lockersh --lock $A --job j --once 1h -- sh backup`, `lockersh: deadlock: .*inside the job.*\nstatus 77`},
 	} {

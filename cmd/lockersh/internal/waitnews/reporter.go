@@ -82,13 +82,16 @@ func firstObstacle(locks []string, owner string, look func(name string) (api.Why
 	return text
 }
 
+// BeganInPause reports whether a stop of grants has queued the request. Such a stop has an owner in parentheses.
+func BeganInPause(l *locker.Locker) bool { return strings.HasPrefix(l.WaitedFor(), "(") }
+
 // NamingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
 // server for the current owner, because the lock may have changed hands during the wait.
 func NamingHolder(l *locker.Locker, err error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), query.OwnerTime)
 	defer cancel()
 	owner, unknown := l.Owner(ctx)
-	if owner == "" && unknown == nil && !strings.HasPrefix(l.WaitedFor(), "(") { // a pause has a name in parentheses
+	if owner == "" && unknown == nil && !BeganInPause(l) {
 		return fmt.Errorf("%w: it has no holder; the wait began behind %s", err, transport.Printable(l.WaitedFor()))
 	}
 	if owner != "" {

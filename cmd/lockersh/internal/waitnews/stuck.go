@@ -63,19 +63,10 @@ func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains b
 func (s Reporter) watchDrain(ctx context.Context, l *locker.Locker) {
 	for ctxtime.Sleep(ctx, stuckEvery) == nil {
 		if drain, ok := l.Drain(); ok {
-			outlet.Notice(s.Quiet, "waiting: %s", drainText(drain))
+			outlet.Notice(s.Quiet, "waiting: %s", explain.Drain(drain))
 			return
 		}
 	}
-}
-
-func drainText(drain api.Pause) string {
-	var reason string
-	if drain.Reason != "" {
-		reason = " (" + explain.Name(drain.Reason) + ")"
-	}
-	return fmt.Sprintf("this host gets no locks, because %s drained it %s ago%s; an administrator ends that with lockctl resume --node %s",
-		explain.Name(drain.By), explain.Duration(drain.Ago), reason, explain.Argument(transport.FromUTF8(drain.Name)))
 }
 
 // ReportStuck explains why the command has not run, if a hold that may never end is in its way. It

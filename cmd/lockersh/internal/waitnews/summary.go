@@ -79,7 +79,10 @@ func summary(why api.Why, owner string) string {
 			line += "; " + wait
 		}
 	case why.Paused != nil:
-		line += " is held back (see lockctl pauses)"
+		line += " is held back"
+		if explain.GrantStop(why) == "" { // otherwise the obstacle has the cause
+			line += " (see lockctl pauses)"
+		}
 	default:
 		line += " is kept for an earlier request"
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/internal/rules/fact"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // This file finds out how the process of --exec or --stdio has ended, and tells the cluster if its children still keep the lock.
@@ -32,7 +33,8 @@ func NoteCutShort(l *locker.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func
 			if err != nil || !anyEnd && !WasKilled(exit) {
 				return
 			}
-			err = l.KeptFor(ctx, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))
+			status, known := exit.Status(ExitPatience)
+			err = l.KeptAfter(ctx, transport.Exit{Known: known, Status: uint8(status)}, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))
 			if !errors.Is(err, locker.ErrNoServer) {
 				return
 			}
