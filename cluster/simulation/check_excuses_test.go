@@ -103,6 +103,15 @@ var overlapExcuses = []excuse{
 		isUnseen := hasNode(j) && !tieCounts || j.wrapper.tiesStolen()
 		return j.library && j.wrapper.dead && isUnseen
 	}},
+	{guarantees, "Under the rule, work that no pause stops runs on", func(j *fateJob, h *holdFate) bool {
+		return j.ruled && h.hasFailedOver() && j.onlySurvivorsRun()
+	}},
+	{guarantees, "Under the rule, a program or a script works on because it cannot act on its warning", func(j *fateJob, h *holdFate) bool {
+		warned := h.renewed.Add(j.terms.Failover * 3 / 4)
+		isLeftAlone := j.wrapper.dead || j.beside && j.shepherd.dead
+		cannotAct := isLeftAlone || j.couldNotFollow(&j.task.stood, warned)
+		return j.ruled && j.library && h.hasFailedOver() && cannotAct
+	}},
 	closedTies,
 	{"guides/stuck.md", "If it is only cut off, its jobs without a failover time run beside the next ones", func(j *fateJob, h *holdFate) bool {
 		return h.forgotten && (!j.failover || h.Pin.Pinned)
@@ -263,6 +272,9 @@ var endingExcuses = []excuse{
 		return j.cutShort && (isPaused || isBeingKilled)
 	}},
 	{lockershPage, "A lease kills the job in every longer outage", func(j *fateJob, _ *holdFate) bool { return j.mayLoseLease() }},
+	{guarantees, "So an outage of more than half of that time can stop programs and scripts", func(j *fateJob, _ *holdFate) bool {
+		return j.isWarnedByRule()
+	}},
 	{lockershPage, "lose the lock when it has been held for this time", func(j *fateJob, _ *holdFate) bool { return j.hasReachedLimit() }},
 }
 
@@ -451,6 +463,12 @@ func (j *fateJob) deservesMoreTime(contested *fateJob) bool {
 func (j *fateJob) mayLoseLease() bool {
 	abandoned := !j.wrapper.lives() // the shepherd gives a lease no more time
 	return j.lease && (abandoned || j.task.hindered.divideLast(2*j.terms.Lease).longestAffected >= j.terms.Lease*4/10)
+}
+
+// isWarnedByRule is mayLoseLease for a holder that a lock rule warns.
+func (j *fateJob) isWarnedByRule() bool {
+	term := j.terms.Failover
+	return j.ruled && j.library && j.task.hindered.divideLast(2*term).longestAffected >= term*4/10
 }
 
 func (j *fateJob) hasReachedLimit() bool {

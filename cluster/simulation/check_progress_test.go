@@ -47,7 +47,7 @@ func (f *fates) judgeProgress(j *fateJob) {
 	couldResume := keeps && j.paused() && !w.outerPause && !awaitsEngine()
 	steady, couldFailOver := keeps && inContact, j.failover && !h.Pin.Pinned
 	alone := !j.library && j.wrapper.lives() != j.shepherd.lives()
-	limit(pinTime, steady && couldFailOver && j.pins(), "UNPROTECTED: %s cannot be paused, and its hold could fail over")
+	limit(pinTime, steady && couldFailOver && j.pins() && !j.ruled, "UNPROTECTED: %s cannot be paused, and its hold could fail over")
 	limit(pinTime, steady && couldFailOver && j.writesMustPin(), "LATE WRITE: %s is seen writing, and its hold could fail over")
 	limit(settleTime, steady && (couldResume || h.Contact != schema.ContactFresh), "STUCK: %s stays paused or late")
 	limit(settleTime, steady && alone && f.processOf(h.Process) != j.decoy, "STUCK: the hold of %s does not move to a decoy")

@@ -390,7 +390,8 @@ var refusalExcuses = []excuse{
 	}},
 	{statusesPage, "the [lock was lost](lockersh.md#when-the-lock-is-lost), also to a newer job", func(j *fateJob, _ *holdFate) bool {
 		isLost := j.hasHad(func(h *holdFate) bool { return !h.lost.IsZero() })
-		timeIsOver := j.granted && (j.mayLoseLease() || j.hasReachedLimit())
+		lacksRenewal := j.mayLoseLease() || j.isWarnedByRule()
+		timeIsOver := j.granted && (lacksRenewal || j.hasReachedLimit())
 		return j.isRefusedWith(locker.ErrLost, locker.ErrStale, errLate, request.ErrGrantEnded) && (isLost || timeIsOver)
 	}},
 	{lockershPage, "A job pauses when no server has answered for three quarters of its failover time", func(j *fateJob, _ *holdFate) bool {

@@ -21,10 +21,14 @@ import (
 
 // accessSettings returns the settings that lockctl init writes, unless the site has open access.
 func (h *fateHost) accessSettings() cluster.Access {
-	if h.openAccess {
-		return cluster.Access{Plaintext: "any", Break: "any"}
+	var rules []cluster.Rule
+	if h.moveRule {
+		rules = []cluster.Rule{{MoveAfter: &h.term}}
 	}
-	return cluster.Access{Plaintext: "loopback", Break: "owner", LimitAgents: h.kind == serverHost}
+	if h.openAccess {
+		return cluster.Access{Plaintext: "any", Break: "any", Rules: rules}
+	}
+	return cluster.Access{Plaintext: "loopback", Break: "owner", LimitAgents: h.kind == serverHost, Rules: rules}
 }
 
 // localUser is an ordinary user at the socket of a node. The kernel proves the name.

@@ -19,7 +19,7 @@ func (j *fateJob) runLockersh() error {
 	f, p := j.host.fates, j.wrapper
 	o := j.askOptions(p)
 	call := keep.CommandCall{
-		Terms: j.terms, Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt, Leave: p.leave,
+		Terms: j.askedTerms, Request: o, Clock: o.Simulated.Clock, Prepare: p.prepareAttempt, Leave: p.leave,
 		Announce: func(v holder.Verdict) { p.do(func() { f.note(j.lock, "%s asks again after %v", p.job, v.Pause) }) },
 		Sleep:    func(d time.Duration) *keep.Failure { return failureOf(ctxtime.Sleep(j.task.waiting, d)) },
 	}

@@ -67,7 +67,7 @@ func (j *fateJob) runBeside() error {
 		if t.News == holder.LockLost || t.News == holder.LockEnding {
 			c.tellToStop()
 		}
-		hasExpired := t.Loss.Cause == holder.CauseLease || t.Loss.Cause == holder.CauseLimit
+		hasExpired := slices.Contains([]string{holder.CauseLease, holder.CauseLimit, holder.CauseFailover}, t.Loss.Cause)
 		if t.News == holder.LockReleased && hasExpired {
 			release = c.withOwnLoss(release)
 		}

@@ -230,6 +230,7 @@ func (f *fates) newJob(kind *holderKind, plan plannedJob, h *fateHost, parent *f
 	j.task.waiting, j.task.stopWaiting = context.WithCancel(f.ctx)
 	if kind.isInner() { // it takes a part of the outer job's slots, or another lock
 		kind.terms.Guest = len(parent.grant.Slots) > 0
+		kind.askedTerms.Guest = kind.terms.Guest
 		if !kind.terms.Guest {
 			j.lock += "-inner"
 		}

@@ -30,7 +30,7 @@ func (j *fateJob) holdOptions(p *fateProcess) locker.Options {
 	}
 	return locker.Options{
 		Simulated: p.client(named), Hosts: j.host.servers(), Locks: locks, User: j.owner,
-		Autounlock: true, HoldLimit: r.HoldLimit, Lease: r.Lease, Failover: r.Failover, Notice: r.Notice, Once: r.Once,
+		Autounlock: true, HoldLimit: r.HoldLimit, Lease: r.Lease, Failover: j.terms.Failover, Notice: r.Notice, Once: r.Once,
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -15,6 +16,7 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
+	"github.com/lockerd/lockerd/internal/rules/holdtime"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -71,6 +73,8 @@ var errUnwatched = errors.New("no node watches the script")
 func (j *fateJob) runFor() error {
 	f, p := j.host.fates, j.shepherd
 	o := j.scriptOptions(p, j.locks())
+	var termEnd atomic.Int64
+	o.Hooks.Renewed = func(until time.Duration) { termEnd.Store(int64(until)) }
 	grant, err := j.lockForScript(o)
 	if err != nil {
 		p.reportFailure(o, holder.StatusUnavailable, err)
@@ -83,7 +87,10 @@ func (j *fateJob) runFor() error {
 		j.begin()
 		j.runIn(j.wrapper, func() error { return j.runScript(told) })
 	})
-	o.ConnectTries = 1
+	o.ConnectTries, o.MoveRule = 1, locker.NoMoveRule
+	if j.ruled {
+		defer j.heedRule(o, grant, &termEnd, told)()
+	}
 	l, err := locker.New(o)
 	if err != nil {
 		return err
@@ -103,6 +110,28 @@ func (j *fateJob) runFor() error {
 		}
 	}
 	return nil
+}
+
+// heedRule is the teller's part under a lock rule: it renews the hold, and signals the script at its deadline.
+// The hook Renewed of o sets termEnd.
+func (j *fateJob) heedRule(o locker.Options, grant locker.Grant, termEnd *atomic.Int64, told latch) (stop func()) {
+	f, p := j.host.fates, j.shepherd
+	ctx, cancel := context.WithCancel(f.ctx)
+	times := holdtime.Terms{Failover: j.terms.Failover}
+	grant.Since = max(grant.Since, time.Duration(termEnd.Load())-times.Term())
+	termEnd.Store(int64(grant.Since + times.Term()))
+	o.Failover, o.Locks = times.Failover, grant.Locks
+	f.tasks.Go(func() { _ = locker.StandIn(ctx, o, grant) })
+	f.tasks.Go(func() {
+		p.await(ctx, func() bool { return j.ended || p.kernel.uptime() >= time.Duration(termEnd.Load())-times.Margin() })
+		p.do(func() {
+			if ctx.Err() == nil && !j.ended {
+				f.judgeEnding(j, commandOrProgram, "is told to stop")
+				told.set()
+			}
+		})
+	})
+	return cancel
 }
 
 // scriptOptions returns the options of a call with --for that names these locks. Its id is public, so it has a secret too.
@@ -128,6 +157,8 @@ func (j *fateJob) lockForScript(o locker.Options) (locker.Grant, error) {
 		err = anchor.Take(ctx, l)
 		cancel()
 		switch {
+		case err == nil && j.ruled && !l.Locked():
+			return grant, keep.LossBeforeStart(l).Err
 		case err == nil, errors.Is(err, locker.ErrLost), f.ctx.Err() != nil:
 			return grant, err
 		case time.Now().After(giveUp), j.has("hold"): // the time limit runs already

@@ -41,8 +41,11 @@ type holderKind struct {
 	options []string
 	request locker.Options
 	terms   holder.Terms
+	// askedTerms are the terms before the grant, which may bring the time of a lock rule.
+	askedTerms holder.Terms
 
 	failover, lease bool
+	ruled           bool // the site's lock rule gives it its failover time, which its request lacks
 	library         bool // its work is one process, which the hold names
 	beside          bool // that process leaves the hold to lockersh, instead of client.Client
 	saves           bool // it has --checkpoint
@@ -191,6 +194,15 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 	if k.lease {
 		t.Grace = min(t.Grace, holdtime.Terms{Lease: t.Lease}.LeaseGrace())
 	}
+	o.MoveRule = k.moveRuleOf()
+	k.ruled = site.moveRule && o.MoveRule != locker.NoMoveRule && !k.lease && !k.has("ticket")
+	if k.ruled && k.library { // it heeds its warning within the last quarter
+		t.Grace = min(t.Grace, site.term/10)
+	}
+	k.askedTerms = *t
+	if k.ruled {
+		k.failover, *t = true, t.Under(site.term)
+	}
 	o.Notice, o.Awaited = holder.Notice(t.Grace), o.Replace && !k.has("program") && (!k.has("stdio") || k.has("files"))
 	if k.reserves() {
 		o.Notice = 0
@@ -207,6 +219,27 @@ func newHolderKind(site fateSettings, options []string) (*holderKind, error) {
 		asked.Locks = []string{"a", "b"}
 	}
 	return k, cmp.Or(conflict, asked.CheckTerms(), k.checkModel())
+}
+
+// moveRuleOf is the choice of lockersh or of the library. The option slow-failover stands for --failover on the
+// command line, and the other two for a default. An inner call has --failover off.
+func (k *holderKind) moveRuleOf() locker.MoveRule {
+	decidesItself := k.has("slow-failover") || k.isInner()
+	reliesOnPin := k.has("files") && !k.terms.AcceptsLateWrites
+	switch {
+	case !k.site.moveRule, decidesItself, reliesOnPin, k.has("exec"), k.reserves(), k.has("for") && k.has("hold"):
+		return locker.NoMoveRule
+	case k.library:
+		return locker.ToldBeforeMove
+	}
+	return locker.PausedBeforeMove
+}
+
+// ruledKinds are the holders that can follow a lock rule.
+var ruledKinds = []string{"command", "program", "stdio", "for"}
+
+func (k *holderKind) ruledKind() string {
+	return ruledKinds[max(0, slices.IndexFunc(ruledKinds, k.has))]
 }
 
 // checkModel has the limits that neither table of conflicts knows.

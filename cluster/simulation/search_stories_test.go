@@ -19,6 +19,7 @@ var rareGoals = map[string][]string{
 	"a-drain-spares-the-steps-of-a-job-while-slots-are-in-use-elsewhere": {sparedStep, "command NoteElsewhere", "fault drain-farm"},
 	"a-step-on-a-drained-host-waits-for-its-own-job":                     {"site deadlock"},
 	"a-flush-outlasts-the-notice-of-a-break":                             {"step NoticeOver"},
+	"a-lock-rule-moves-the-lock-of-each-kind-of-holder":                  {"rule command", "rule program", "rule stdio", "rule for"},
 	"a-program-dies-in-a-pod-that-its-node-has-found-late":               {"call locate-fails"},
 	"a-program-dies-while-its-node-is-in-doubt":                          {"call watch-doubts"},
 	"a-program-hangs-up-and-returns":                                     {"command HangUp"},

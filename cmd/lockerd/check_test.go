@@ -26,11 +26,13 @@ func TestCheckFindsWhatAStartWouldAndWritesNothing(t *testing.T) {
 		"--key-file " + keystest.File(t, keys.Agent, keys.New()): "needs one for the role server",
 		"--key-file " + data: "no such file",
 		"--config " + data:   "lockctl init",
-		"--config " + configFile(t, "[[rule]]\nprefix = 'a'\ntake = ['ann']"): "lock rule",
-		"--config " + configFile(t, "check = true"):                           "unknown key",
-		"--port no-such-service":                                              "neither a port",
-		"--data-dir " + filepath.Dir(file):                                    "not a lockerd data directory",
-		"--backup-dir " + file:                                                "not a directory",
+		"--config " + configFile(t, "[[rule]]\nprefix = 'a'\ntake = ['ann']"):    "lock rule",
+		"--config " + configFile(t, "[[rule]]\nprefix = 'a'\nmove-after = '1s'"): "move-after is out of range",
+		"--config " + configFile(t, "[[rule]]\nprefix = 'a'\nmove-after = true"): "move-after",
+		"--config " + configFile(t, "check = true"):                              "unknown key",
+		"--port no-such-service":           "neither a port",
+		"--data-dir " + filepath.Dir(file): "not a lockerd data directory",
+		"--backup-dir " + file:             "not a directory",
 	} {
 		var out strings.Builder
 		code := run(append([]string{"--check", "--data-dir", data}, strings.Fields(args)...), env(), nil, &out, &out)

@@ -72,7 +72,7 @@ func HostWait(h api.Host) string {
 func HostAdvice(h api.Host) Advice {
 	switch {
 	case h.SelfFreeing < h.Holds:
-		return Advise("if it is down, %s; move-after in a lock rule frees such locks by itself", forgetAdvice(h.Name))
+		return Advise("it has holds to which no move-after of a lock rule applies; if it is down, %s", forgetAdvice(h.Name))
 	case h.Left == 0:
 		return Plain("its locks come free by themselves")
 	}

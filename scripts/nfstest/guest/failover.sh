@@ -2,7 +2,7 @@
 # Something fails while old jobs write on w1, and new jobs wait on w2. How many of each new job's 1,000 lines are left at the end?
 # A step sets $locker, the command that takes the lock NAME, and it may change $ways.
 ways=(open append log truncate rename late-rename silent)
-declare -A moved left
+declare -A moved left own_logs=([old]=f.old [new]=f)
 
 # each COMMAND... runs for every cell of the table.
 each() {
@@ -24,6 +24,7 @@ start_writer() {
 	local lock=${locker/NAME/$cell} command="/test/write-lines $way $1"
 	case $way:$lock in
 	log:lockersh*) lock=${lock/--lock/--log f --lock} ;;
+	own-log:*) lock=${lock/--lock/--log ${own_logs[$1]} --lock} ;;
 	log:* | silent:*) command+=" >>f 2>&1" ;;
 	output:*) command+=" >>f" ;;
 	outer-flock:*) command="flock f $command" ;;
@@ -99,6 +100,24 @@ step_failover-slots() {
 	locker='lockersh --lock NAME --slots 1 --'
 	lose_host
 	each has_stayed
+}
+
+knows_rule() { on "$1" lockctl doctor jobs | grep -q "\"$step-\" 1m"; }
+has_lost() { [ "$(<"$cell.old.status")" = 76 ] || wrong "the old job of $cell has ended with $(<"$cell.old.status"), and not with 76"; }
+
+# The jobs of a pool log to NFS, and have no option about that. The damage to a log that both jobs share is only printed.
+step_failover-rule() {
+	for host in s1 w1 w2; do
+		printf '[[rule]]\nprefix = "%s-"\nmove-after = "60s"\n' "$step" >>"$host/etc/lockerd.toml"
+		on $host sh -c 'read pid </run/lockerd/pid; kill -HUP $pid'
+		within 30 knows_rule $host || abort "$host has not read the rule: $(tail -1 "$host/log")"
+	done
+	locker='lockersh --lock NAME --slots 1 --' ways=(own-log log)
+	lose_host
+	each has_moved
+	each has_lost
+	ways=(own-log)
+	each is_whole
 }
 
 step_failover-accepted() {
