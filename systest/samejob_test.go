@@ -100,6 +100,8 @@ func TestGoProgramNamesItsJobs(t *testing.T) {
 	}
 	d.expect(1, `\(job backup\) has failed`, "lockctl jobs --check")
 	d.expect(0, "^OK", "lockersh --lock db --job backup true; lockctl jobs --check --within 1h")
+	_ = c.Do(t.Context(), "record", func(context.Context, *client.Hold) error { return os.ErrInvalid }) // without a name, it opens no failure
+	d.expect(0, "^OK", "lockctl jobs --check")
 	for _, name := range []string{"", " ", "a\nLOCK", strings.Repeat("x", 1025)} {
 		err := do(name, nil)
 		if err == nil || !strings.Contains(err.Error(), "name of the job") {
