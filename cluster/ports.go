@@ -61,7 +61,7 @@ func (n *Node) openClients() {
 		Obstacles:   n.role.Obstacles,
 		Holders:     &n.holders,
 		Watches:     n.watches.toLeader,
-		HoldAbove:   n.liveness.HoldAbove,
+		Asks:        n.liveness.Asks,
 		Logger:      n.log.Named("client"),
 
 		Leaderless:    n.pending.Leaderless,

@@ -21,20 +21,38 @@ type drains struct {
 
 // A runningJob is a hold that can spare its steps.
 type runningJob struct {
-	id schema.RequestID
-	at schema.Origin
+	fence schema.Fence
+	id    schema.RequestID
+	at    schema.Origin
 }
 
-// jobFinder is View.runningJob, or its results in a snapshot.
-type jobFinder func(schema.Fence) (_ runningJob, runs bool)
+// A jobFinder is a View, or its answers in a snapshot.
+type jobFinder interface {
+	runningJob(schema.Fence) (_ runningJob, runs bool)
+	oldestJob(p processKey, user string) (_ runningJob, runs bool)
+}
 
-// hasJob reports whether a request is a step of a running job that matches.
-func (find jobFinder) hasJob(a *schema.Acquire, match func(schema.Fence, schema.Origin) bool) bool {
-	job, runs := find(a.Within)
-	return runs && match(a.Within, job.at) || slices.ContainsFunc(a.Inside, func(o schema.Outer) bool {
-		job, runs := find(o.Fence)
-		return runs && job.id == o.ID && match(o.Fence, job.at)
-	})
+// hasJob reports whether a request is a step of a running job that matches, or may be a step of one whose fence is at most latest.
+func hasJob(find jobFinder, a *schema.Acquire, latest schema.Fence, match func(runningJob) bool) bool {
+	for _, o := range a.Inside {
+		job, runs := find.runningJob(o.Fence)
+		if runs && job.id == o.ID && match(job) {
+			return true
+		}
+	}
+	for f := range a.Enclosing() {
+		job, runs := find.runningJob(f)
+		if runs && match(job) {
+			return true
+		}
+	}
+	for p := range lineage(a) {
+		job, runs := find.oldestJob(p, a.UserName())
+		if runs && job.fence <= latest && match(job) {
+			return true
+		}
+	}
+	return false
 }
 
 // holdBack spares a step only if each drain of the step also covers its job. So a drained host without holds never gets one.
@@ -46,7 +64,11 @@ func (d drains) holdBack(a *schema.Acquire, jobs jobFinder) bool {
 	case d.format < formatSparedSteps:
 		return !a.Wants().Ticket.Inner()
 	}
-	return !jobs.hasJob(a, func(_ schema.Fence, at schema.Origin) bool { return subset(own, d.sites.Covering(d.pauses, nil, at)) })
+	latest := d.pauses[own[0]].Fence
+	for _, i := range own {
+		latest = min(latest, d.pauses[i].Fence)
+	}
+	return !hasJob(jobs, a, latest, func(job runningJob) bool { return subset(own, d.sites.Covering(d.pauses, nil, job.at)) })
 }
 
 // runningJob describes a hold whose job runs. A suspended or lingering hold has none.
@@ -56,19 +78,40 @@ func (m *View) runningJob(f schema.Fence) (_ runningJob, runs bool) {
 	if c == nil || c.isPlaceless() || c.hold.ID == (schema.RequestID{}) {
 		return runningJob{}, false
 	}
-	return runningJob{c.hold.ID, c.hold.Process.Origin()}, true
+	return runningJob{f, c.hold.ID, c.hold.Process.Origin()}, true
 }
 
-// awaitingJobs returns the results of runningJob that a snapshot needs. Its cost does not grow with the steps.
-func (m *View) awaitingJobs() map[schema.Fence]runningJob {
+// savedJobs has the answers of a jobFinder that a snapshot needs.
+type savedJobs struct {
+	byFence   map[schema.Fence]runningJob
+	byProcess map[usersProcess]runningJob
+}
+
+type usersProcess struct {
+	process processKey
+	user    string
+}
+
+func (s *savedJobs) runningJob(f schema.Fence) (job runningJob, runs bool) {
+	job, runs = s.byFence[f]
+	return job, runs
+}
+
+func (s *savedJobs) oldestJob(p processKey, user string) (job runningJob, runs bool) {
+	job, runs = s.byProcess[usersProcess{p, user}]
+	return job, runs
+}
+
+// awaitingJobs has a cost that does not grow with the steps.
+func (m *View) awaitingJobs() (s savedJobs) {
 	if len(m.pauses) == 0 {
-		return nil
+		return s
 	}
-	jobs := make(map[schema.Fence]runningJob)
+	s = savedJobs{make(map[schema.Fence]runningJob), make(map[usersProcess]runningJob)}
 	note := func(f schema.Fence) {
 		job, runs := m.runningJob(f)
 		if runs {
-			jobs[f] = job
+			s.byFence[f] = job
 		}
 	}
 	for job := range m.deadlocks.inner {
@@ -77,18 +120,23 @@ func (m *View) awaitingJobs() map[schema.Fence]runningJob {
 	for job := range m.within {
 		note(job)
 	}
-	return jobs
+	for p, holds := range m.relatives.holds {
+		for i := len(holds) - 1; i >= 0 && m.relatives.waits[p] != nil; i-- { // the oldest one stays
+			job, runs := m.runningJob(holds[i].hold.Fence)
+			if runs && m.isDrained(holds[i].hold.Process) {
+				s.byProcess[usersProcess{p, holds[i].hold.UserName()}] = job
+			}
+		}
+	}
+	return s
 }
 
 func (s *Snapshot) heldBackByDrain(a *schema.Acquire) bool {
-	return drains{s.format, s.pauses, s.sites}.holdBack(a, func(f schema.Fence) (runningJob, bool) {
-		job, runs := s.jobs[f]
-		return job, runs
-	})
+	return drains{s.format, s.pauses, s.sites}.holdBack(a, &s.jobs)
 }
 
 func (m *View) heldBackByDrain(a *schema.Acquire) bool {
-	return len(m.pauses) > 0 && drains{m.format, m.pauses, m.sites}.holdBack(a, m.runningJob)
+	return len(m.pauses) > 0 && drains{m.format, m.pauses, m.sites}.holdBack(a, m)
 }
 
 // Spares reports whether no drain holds back the waiter with this queue number.
@@ -109,8 +157,8 @@ func coversAll(scope schema.Scope, name string) bool {
 // heldBackByPause reports whether the pause of all locks applies to a request. Like any pause of locks, it admits guests.
 // It spares no job from before a recovery, because it then guards against holds that the table has lost.
 func (m *View) heldBackByPause(a *schema.Acquire) bool {
-	isRecent := func(job schema.Fence, _ schema.Origin) bool { return uint64(job) > m.floor }
-	return m.drainsAll() && a.Parent() == 0 && !jobFinder(m.runningJob).hasJob(a, isRecent)
+	isRecent := func(job runningJob) bool { return uint64(job.fence) > m.floor }
+	return m.drainsAll() && a.Parent() == 0 && !hasJob(m, a, m.pauses[0].Fence, isRecent)
 }
 
 // heldBack reports whether a request must stay out of the queues, so that the steps behind it can be granted.
@@ -145,6 +193,22 @@ func (m *Machine) recheckSteps(h *schema.Hold) {
 	if len(m.pauses) > 0 && m.format >= formatSparedSteps {
 		m.unplaced = append(append(m.unplaced, m.deadlocks.inner[h.AsOuter()]...), m.within[h.Fence]...)
 	}
+	if waits := m.relatives.waits[keyOf(h.Process)]; len(waits) > 0 && m.maySpareRelatives(h) {
+		m.unplaced = append(m.unplaced, waits...)
+	}
+}
+
+// maySpareRelatives is false if a hold is younger than all drains, or if another one of its process is older than all of them.
+// So the many holds of one process can end without a look at its waiters for each.
+func (m *View) maySpareRelatives(h *schema.Hold) bool {
+	other, runs := m.oldestJob(keyOf(h.Process), h.UserName())
+	isOlder, isCovered := false, runs && other.fence != h.Fence && other.at == h.Process.Origin() && uint64(other.fence) > m.floor
+	for _, p := range m.pauses {
+		if p.SparesSteps() {
+			isOlder, isCovered = isOlder || h.Fence <= p.Fence, isCovered && other.fence <= p.Fence
+		}
+	}
+	return isOlder && !isCovered
 }
 
 // recheckWaiters follows a change that may hold back any waiter, or let it go. The caller must call grantWaiters.

@@ -112,7 +112,7 @@ func (s *script) command() schema.Command {
 				return schema.KeptBy{Fence: h.Fence, Text: s.owner(), Kind: fact.KeptCutShort, Exit: []schema.Exit{schema.Accepted(0), schema.Exited(3), schema.ExitDied}[s.next(3)]}
 			}
 			if s.table.format >= schema.FormatFacts && s.next(3) == 0 {
-				return schema.KeptBy{Fence: h.Fence, Text: s.owner(), Kind: []fact.Kept{fact.KeptWrites, fact.KeptCutShort}[s.next(2)]}
+				return schema.KeptBy{Fence: h.Fence, Text: s.owner(), Kind: []fact.Kept{fact.KeptWrites, fact.KeptCutShort, fact.KeptWrites, fact.KeptKilled}[s.next(4)]}
 			}
 			if s.table.format >= schema.FormatFacts && s.next(3) == 0 {
 				return schema.NoteWarning{Owner: h.Owner, Fence: h.Fence, Turn: 1, Writes: &fact.Writes{Kind: fact.WritesSeen, Mounts: []fact.Mount{fact.NewMount("0:53", s.owner())}, Incomplete: h.Fence%2 == 0}}

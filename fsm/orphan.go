@@ -35,9 +35,28 @@ func isCutShort(h *schema.Hold, cause schema.Cause, exit schema.Exit) bool {
 
 // noteEnd follows the notice or the end of a hold. Its steps stay until cancelOrphans, because the caller may still use them.
 func (m *Machine) noteEnd(h *schema.Hold, cause schema.Cause, by string, exit schema.Exit) {
-	if m.format >= formatOneFailure && len(m.deadlocks.inner[h.AsOuter()]) > 0 && isCutShort(h, cause, exit) {
+	if m.format >= formatOneFailure && m.hasWaitingSteps(h) && isCutShort(h, cause, exit) {
 		m.cutJobs = append(m.cutJobs, cutJob{h, cmp.Or(by, h.Owner)})
 	}
+}
+
+// noteKill is noteEnd for a job that was killed, and whose hold other processes keep. Its waiting steps may be these processes.
+func (m *Machine) noteKill(h *schema.Hold) {
+	if m.hasWaitingSteps(h) {
+		m.cutJobs = append(m.cutJobs, cutJob{h, h.Owner})
+	}
+}
+
+// certainSteps returns the waiters that belong to a job without naming it in Extras.Inside.
+func (m *View) certainSteps(h *schema.Hold) []*claim {
+	if m.format < schema.FormatAncestors {
+		return nil
+	}
+	return m.within[h.Fence]
+}
+
+func (m *View) hasWaitingSteps(h *schema.Hold) bool {
+	return len(m.deadlocks.inner[h.AsOuter()])+len(m.certainSteps(h)) > 0
 }
 
 // cancelOrphans cancels the waiting steps of the jobs that were cut short. A step that waits for one of its job's own locks
@@ -47,13 +66,14 @@ func (m *Machine) cancelOrphans() {
 		job := m.cutJobs[0]
 		m.cutJobs = m.cutJobs[1:]
 		var orphans []schema.QueueNumber
-		for _, c := range m.deadlocks.inner[job.hold.AsOuter()] {
+		for _, c := range slices.Concat(m.deadlocks.inner[job.hold.AsOuter()], m.certainSteps(job.hold)) {
 			follows := slices.ContainsFunc(c.locks(), func(name string) bool { return slices.Contains(job.hold.Locks, name) })
 			if !follows {
 				orphans = append(orphans, c.wait.QueueNumber)
 			}
 		}
-		m.cancel(schema.Cancel{QueueNumbers: orphans, By: job.by})
+		slices.Sort(orphans)
+		m.cancel(schema.Cancel{QueueNumbers: slices.Compact(orphans), By: job.by})
 	}
 }
 

@@ -48,7 +48,7 @@ func sizeOfHold(h *schema.Hold) int64 {
 
 // sizeOfRequest is the size of the request's waiter. It includes the slots, so the hold that follows is no larger.
 func sizeOfRequest(a *schema.Acquire) int64 {
-	n := int64(waitSize + len(a.Owner) + len(a.Call.Name) + len(a.Command) + namesSize(a.Locks, waitNameSize) + outerSize*len(a.Inside))
+	n := int64(waitSize + len(a.Owner) + len(a.Call.Name) + len(a.Command) + namesSize(a.Locks, waitNameSize) + outerSize*(len(a.Inside)+len(a.Ancestors)))
 	if a.Terms != nil {
 		n += int64(len(a.Terms.Reason)) + 4*int64(min(a.Terms.Take, schema.MaxTake))
 	}

@@ -94,6 +94,7 @@ func presentState(list []api.Pause, pause api.Pause) (sum api.Pause, ok bool) {
 		if v.Scope == pause.Scope && v.Name == pause.Name && (v.Scope != api.ScopeSlot || missing[v.Slots]) {
 			delete(missing, v.Slots)
 			sum.Holds, sum.Overdue, sum.Waiters, ok = sum.Holds+v.Holds, sum.Overdue+v.Overdue, sum.Waiters+v.Waiters, true
+			sum.Stalled += v.Stalled
 		}
 	}
 	return sum, ok && len(missing) == 0

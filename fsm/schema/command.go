@@ -130,6 +130,9 @@ type Acquire struct {
 	// Within names the hold of the request's job. Unlike Inside, it does not say that the job waits for the request.
 	// It is dropped below format 16.
 	Within Fence `json:",omitempty"`
+	// Ancestors are those of Process that hold or want locks, the nearest first. Only the host's node can state them.
+	// They are dropped below [FormatAncestors].
+	Ancestors []Ancestor `json:",omitempty"`
 
 	Job  Job  `json:",omitzero"`
 	Call Call `json:",omitzero"`

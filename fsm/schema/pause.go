@@ -25,6 +25,14 @@ func (p Paused) HasComputer(format uint64) bool {
 	return p.Scope == ScopeHost && format >= FormatDrainedComputers
 }
 
+// SparesSteps reports whether p is a drain, or the pause of all locks.
+func (p Paused) SparesSteps() bool {
+	return p.Scope == ScopeHost || p.Scope == ScopePrefix && p.Name == ""
+}
+
+// HasFence is like HasComputer, for the field Fence.
+func (p Paused) HasFence(format uint64) bool { return p.SparesSteps() && format >= FormatAncestors }
+
 // DrainFields leaves out the address, which says nothing about a machine.
 func (c *Computer) DrainFields(f *wire.Fields) {
 	f.Text(&c.System, MaxHost, "system of a drained host")
@@ -92,6 +100,7 @@ type Paused struct {
 	Pause
 	Since Millis
 	Slot  uint32 `json:",omitempty"` // only with ScopeSlot
+	Fence Fence  `json:",omitempty"` // the latest one at its begin; only with SparesSteps, and from [FormatAncestors] on
 
 	// Computer is the machine that had the name of a drained host: see fsm.View.InheritedDrains. It is zero while
 	// that is not known, and affects no grant.

@@ -140,6 +140,8 @@ func (a Acquire) Validate() error {
 	switch {
 	case len(a.Locks) == 0:
 		return errNoLock
+	case len(a.Ancestors) > MaxAncestors:
+		return fmt.Errorf("%d ancestors are named; at most %d are allowed", len(a.Ancestors), MaxAncestors)
 	case a.Choice > All:
 		return fmt.Errorf("choice %d is not known", a.Choice)
 	case a.Mode > Slots:

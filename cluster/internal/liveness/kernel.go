@@ -14,7 +14,6 @@ type kernel struct {
 	*pidprobe.Watcher
 	lingers bool
 	last    pidprobe.Process
-	holder  family.Holder // see FindHolder
 }
 
 // OpenKernel returns the processes of this host. The arguments are those of [pidprobe.NewWatcher].
@@ -46,13 +45,12 @@ func (*kernel) KnowsNamespaces() bool { return true }
 
 func (*kernel) KnowsChildren() bool { return true }
 
-// FindHolder remembers its last answer, for the same reason as Unwatch.
-func (k *kernel) FindHolder(p pidprobe.Process) (h family.Holder, ok bool) {
-	if p.Start != 0 && k.holder.PID == p.PID && k.holder.Start == p.Start {
-		return k.holder, true
+func (*kernel) FindHolder(p pidprobe.Process) *family.Holder {
+	h := family.Find(family.ID{PID: p.PID})
+	if h == nil || p.Start != 0 && p.Start != unshifted(h.Start) {
+		return nil
 	}
-	k.holder, ok = family.Find(family.ID{PID: p.PID, Start: p.Start})
-	return k.holder, ok
+	return h
 }
 
 func (*kernel) WatchExit(p pidprobe.Process) Exit { return pidfd.WatchExit(int(p.PID)) }

@@ -72,15 +72,18 @@ func (l *Watch) explainAnchored(w *watchedProcess) {
 				kind, known = l.leftoversOf(w)
 			}
 			l.mu.Lock()
-			kept, named := l.anchoredHolds(w), l.orphanNames(w)
+			kept, named := l.anchoredHolds(w), l.orphanNotes(w)
 			l.mu.Unlock()
 			if len(kept) == 0 || l.Context.Err() != nil {
 				return
 			}
 			done = known && len(named) == 0
 			for _, f := range kept {
-				note := schema.KeptBy{Fence: f, Text: cmp.Or(named[f], text), Kind: kind}
-				if told[f].Text == note.Text && told[f].Kind == kind {
+				note := schema.KeptBy{Fence: f, Text: cmp.Or(named[f].Text, text), Kind: kind}
+				if named[f].Kind == fact.KeptKilled { // a killed shepherd is no killed job, but its children do not count either
+					note.Kind = fact.KeptKilled
+				}
+				if told[f] == note {
 					continue
 				}
 				err := l.Kept(l.Context, note)
@@ -118,8 +121,10 @@ func (l *Watch) leftoversOf(w *watchedProcess) (kind fact.Kept, final bool) {
 		return fact.KeptLeftovers, false
 	}
 	exit.Close()
-	if known && status > 128 && status <= 128+lastSignal {
+	if known && isSignal(status) {
 		return fact.KeptCutShort, true
 	}
 	return fact.KeptLeftovers, true
 }
+
+func isSignal(status int) bool { return status > 128 && status <= 128+lastSignal }

@@ -114,6 +114,7 @@ type Hold struct {
 
 	WantsExit bool `json:",omitempty"` // see schema.Hold.WantsExit
 
+	IsScript  bool        `json:",omitempty"` // it has the id of lockersh --for
 	Subshells []family.ID `json:",omitempty"` // see subshellsOf
 	Locks     []uint64    `json:",omitempty"` // see lockKeys
 }
@@ -126,7 +127,7 @@ func HeldBy(p Place, holds []*schema.Hold, waits []*schema.Wait) []Hold {
 		if h.Autounlock && p.Has(h.Process) {
 			list = append(list, Hold{
 				Process: h.Process, Fence: h.Fence, Unsure: h.Unsure(), Anchors: h.Details().Anchors, WantsExit: h.WantsExit(),
-				Subshells: subshellsOf(h.Owner), Locks: lockKeys(h.Locks),
+				IsScript: h.Details().PublicID(), Subshells: subshellsOf(h.Owner), Locks: lockKeys(h.Locks),
 			})
 		}
 	}

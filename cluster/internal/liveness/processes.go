@@ -9,7 +9,7 @@ import (
 )
 
 // Processes is all that a node asks about the processes of its host. [OpenKernel] returns the real one, and a
-// simulated host embeds [PIDsOnly]. All methods but Locate are quick. A death is reported once, from any goroutine.
+// simulated host embeds [PIDsOnly]. All methods but Locate and FindHolder are quick. A death is reported once, from any goroutine.
 type Processes interface {
 	// Identify adds the start time to a process that is known by its pid alone. If no process
 	// has that pid, the error is pidprobe.ErrDead.
@@ -33,7 +33,7 @@ type Processes interface {
 	// KnowsChildren reports whether package family sees these processes.
 	KnowsChildren() bool
 	// FindHolder is like [family.Find].
-	FindHolder(p pidprobe.Process) (family.Holder, bool)
+	FindHolder(p pidprobe.Process) *family.Holder
 
 	// WatchExit and WatchStatus return nil if the host does not tell how its processes end.
 	WatchExit(p pidprobe.Process) Exit
@@ -64,7 +64,7 @@ func (PIDsOnly) Locate(p pidprobe.Process, _ string) (pidprobe.Process, error) {
 func (PIDsOnly) KnowsChildren() bool { return false }
 
 // FindHolder implements Processes.
-func (PIDsOnly) FindHolder(pidprobe.Process) (family.Holder, bool) { return family.Holder{}, false }
+func (PIDsOnly) FindHolder(pidprobe.Process) *family.Holder { return nil }
 
 // WatchExit implements Processes.
 func (PIDsOnly) WatchExit(pidprobe.Process) Exit { return nil }

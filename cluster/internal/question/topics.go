@@ -145,7 +145,14 @@ func (r *Reading) under(pauses schema.Pauses) func() schema.Table {
 
 func (r *Reading) pauses() func() Answer {
 	table := r.under(r.table.Pauses)
-	return func() Answer { return Answer{Pauses: view.Pauses(table())} }
+	stalled := r.m.Stalled()
+	return func() Answer {
+		all := view.Pauses(table())
+		for i, n := range stalled {
+			all.Pauses[i].Stalled = n
+		}
+		return Answer{Pauses: all}
+	}
 }
 
 func (r *Reading) stops() func() Answer {

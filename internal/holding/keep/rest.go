@@ -39,7 +39,9 @@ func (j Job) rest() restOfJob {
 	switch {
 	case names == "":
 		return restOfJob{}
-	case cutShort, containers.Outside:
+	case cutShort:
+		return restOfJob{fact.KeptKilled, names, exit}
+	case containers.Outside:
 		return restOfJob{fact.KeptCutShort, names, exit}
 	case succeeded && goesOn:
 		return restOfJob{kind: fact.KeptIntended, names: names}

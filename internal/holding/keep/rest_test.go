@@ -27,7 +27,7 @@ func TestOnlyASuccessLeavesItsJobToOtherProcesses(t *testing.T) {
 		{status: 0}:        fact.KeptIntended,
 		{status: accepted}: fact.KeptIntended,
 		{status: 1}:        fact.KeptLeftovers,
-		{cutShort: true}:   fact.KeptCutShort,
+		{cutShort: true}:   fact.KeptKilled,
 	} {
 		got := Job{Processes: command, terms: newPresentTerms(terms)}.rest().kind
 		if got != want {

@@ -34,6 +34,9 @@ func (l *Locker) KeptAfter(ctx context.Context, exit transport.Exit, kind KeptKi
 	}
 	q := l.newRequest(transport.VerbKeptBy)
 	q.Processes, q.Exit = oneLine(text, '?', transport.MaxProcesses), exit
+	if kind == fact.KeptKilled { // a node of format 16 would take that word for harmless leftovers
+		kind, q.Killed = fact.KeptCutShort, true
+	}
 	q.Facts = &fact.Facts{Kept: KeptKind(oneLine(string(kind), '?', fact.MaxKind))}
 	return h.amend(ctx, q)
 }

@@ -1,6 +1,8 @@
 package family
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"testing"
@@ -11,63 +13,215 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(testenv.Isolated(m).Run()) }
 
-// In these scenes, each process has begun in the tick of its pid. The holder is 20, and has got its lock in tick 30.
-// Process 1 reaps orphans, 5 is an interactive shell, and 10 is a calling script.
-func TestOnlyChildrenThatBeganUnderTheLockKeepIt(t *testing.T) {
-	type parents = map[int32]int32
-	for name, c := range map[string]struct {
-		leads     bool
-		takers    []ID
-		snapshots []parents // in the ticks 100, 200 and so on; the holder has ended just before the first one that lacks it
-		want      []int32
-	}{
-		"a child":                            {snapshots: []parents{{10: 5, 20: 10, 40: 20}, {40: 1}}, want: []int32{40}},
-		"a child that no snapshot has shown": {snapshots: []parents{{10: 5, 98: 1}}, want: []int32{98}},
-		"a grandchild":                       {snapshots: []parents{{20: 1, 40: 20, 41: 40}, {41: 1}}, want: []int32{41}},
-		"the successor of an orphan":         {snapshots: []parents{{40: 1}, {150: 1}}, want: []int32{150}},
-		"a successor that comes late":        {snapshots: []parents{{40: 1}, {}, {201: 1}}, want: []int32{201}},
-		"a leader's background work":         {leads: true, snapshots: []parents{{20: 5, 40: 1}, {40: 1}}, want: []int32{40}},
-		"the subshell that took the lock":    {takers: []ID{{25, 25}}, snapshots: []parents{{25: 1, 26: 1}}, want: []int32{25}},
+// A modelProcess knows what the kernel forgets. It has begun in the tick of its pid.
+type modelProcess struct {
+	procfs.Stat
+	creator *modelProcess
+	lives   bool
+	isSeen  bool // a snapshot has shown it
+	isKnown bool // the first one has shown it below its creator
+}
 
-		"an older worker and its child":     {snapshots: []parents{{20: 1, 25: 20, 40: 25}, {25: 1, 40: 25}}},
-		"the rest of a pipeline":            {leads: true, snapshots: []parents{{31: 5, 40: 31}}},
-		"a job below another shepherd":      {snapshots: []parents{{10: 5, 40: 35}}},
-		"a sibling":                         {snapshots: []parents{{10: 5, 40: 10}}},
-		"a sibling whose script has ended":  {snapshots: []parents{{20: 1, 40: 1}, {40: 1}}},
-		"the orphan of a sibling":           {snapshots: []parents{{10: 5, 20: 10, 40: 1}, {10: 5, 40: 1}}},
-		"the next command of the caller":    {snapshots: []parents{{98: 1}}},
-		"an orphan from after the end":      {snapshots: []parents{{10: 5, 100: 1}}},
-		"a stranger while a child works on": {snapshots: []parents{{40: 1, 41: 40}, {40: 1, 150: 1}}, want: []int32{40}},
+// A modelHost is a kernel with one reaper, process 1.
+type modelHost struct {
+	all     []*modelProcess
+	claims  []*Claim
+	picture Picture
+}
+
+func newModelHost() *modelHost {
+	h := &modelHost{all: []*modelProcess{{Stat: procfs.Stat{PID: 1, Start: 1, Group: 1, Session: 1}, lives: true}}}
+	h.setsid(h.fork(h.all[0]))
+	return h
+}
+
+func (h *modelHost) fork(parent *modelProcess) *modelProcess {
+	p := &modelProcess{Stat: parent.Stat, creator: parent, lives: true}
+	p.PID, p.Start, p.Parent = int32(len(h.all)+1), uint64(len(h.all)+1), parent.PID
+	h.all = append(h.all, p)
+	return p
+}
+
+func (h *modelHost) setsid(p *modelProcess) { p.Group, p.Session = p.PID, p.PID }
+
+func (h *modelHost) exit(p *modelProcess) {
+	p.lives = false
+	for _, child := range h.all {
+		if child.Parent == p.PID {
+			child.Parent = 1
+		}
+	}
+}
+
+func (h *modelHost) ask(p *modelProcess, isScript bool, takers ...ID) *Claim {
+	c := &Claim{Holder: &Holder{p.Stat, []ID{{1, 1}}}, Since: birthOf(h.all[len(h.all)-1].Stat), IsScript: isScript, Takers: takers}
+	h.claims = append(h.claims, c)
+	return c
+}
+
+func (h *modelHost) look() {
+	s := &Snapshot{processes: map[int32]procfs.Stat{}, parents: map[int32]parentKind{1: reapingParent}}
+	for _, p := range h.all[1:] {
+		if p.lives {
+			s.processes[p.PID] = p.Stat
+			p.isKnown, p.isSeen = p.isKnown || !p.isSeen && p.Parent != 1, true
+		}
+	}
+	h.picture.Update(s, h.claims)
+}
+
+func (h *modelHost) keepers(c *Claim) (pids []int32) {
+	for p := range h.picture.Keepers(c) {
+		pids = append(pids, p.PID)
+	}
+	return pids
+}
+
+// judge says whether a process must keep a claim, and whether it may. Between the two, no observer can know.
+func (h *modelHost) judge(c *Claim, p *modelProcess) (must, may bool) {
+	holder := h.all[c.Holder.PID-1]
+	if !p.lives || p == holder || p.Group != holder.Group && (!c.IsScript || p.Session != holder.Session) {
+		return false, false
+	}
+	isTraceable := true
+	for q := p; q.creator != nil && c.Since.before(birthOf(q.Stat)); q = q.creator {
+		isStray := q.isSeen && !q.isKnown
+		may = may || isStray
+		if isStray && q.Group != holder.Group && q.Group != q.PID {
+			isTraceable = false // its group says nothing about the holder
+		}
+		if q.creator == holder {
+			return isTraceable, true
+		}
+	}
+	return false, may
+}
+
+// The picture hears of each claim at its request, but may look only long afterwards, when the holder has ended.
+func TestRandomTreesKeepClaimsAsTheModelSays(t *testing.T) {
+	var kept, freed int
+	for seed := range uint64(2000) {
+		h, r := newModelHost(), rand.New(rand.NewPCG(seed, 0))
+		for range 60 {
+			living := slices.DeleteFunc(slices.Clone(h.all[1:]), func(p *modelProcess) bool { return !p.lives })
+			if len(living) == 0 {
+				break
+			}
+			switch p, n := living[r.IntN(len(living))], r.IntN(20); {
+			case n < 7:
+				h.fork(p)
+			case n < 8:
+				child := h.fork(p)
+				child.Group = child.PID
+			case n < 9:
+				h.setsid(h.fork(p))
+			case n < 12:
+				h.ask(p, n == 9)
+			case n < 17:
+				h.exit(p)
+			default:
+				h.look()
+				for _, c := range h.claims {
+					keepers := h.keepers(c)
+					for _, q := range h.all {
+						must, may := h.judge(c, q)
+						isCovered := false
+						for above := q; above != nil; above = above.creator {
+							isCovered = isCovered || slices.Contains(keepers, above.PID)
+						}
+						if must && len(keepers) == 0 || must && q.isKnown && q.creator.PID == c.Holder.PID && !isCovered || !may && slices.Contains(keepers, q.PID) {
+							t.Fatalf("seed %d: the claim of %d since %v is kept by %v, but process %d must: %v, may: %v", seed, c.Holder.PID, c.Since, keepers, q.PID, must, may)
+						}
+					}
+					if len(keepers) > 0 {
+						kept++
+					} else {
+						freed++
+					}
+				}
+			}
+		}
+	}
+	if min(kept, freed) < 1000 {
+		t.Errorf("only %d claims were kept, and %d were free", kept, freed)
+	}
+}
+
+func TestWhichProcessesKeepAClaim(t *testing.T) {
+	type scene struct {
+		*modelHost
+		caller, holder, older *modelProcess
+	}
+	inOwnGroup := func(p *modelProcess) *modelProcess { p.Group = p.PID; return p }
+	for name, c := range map[string]struct {
+		play                  func(s scene) *modelProcess
+		forScript, forProgram bool
+		olderIsTaker          bool
+	}{
+		"a child that no snapshot has shown": {func(s scene) *modelProcess { return s.fork(s.holder) }, true, true, false},
+		"timeout":                            {func(s scene) *modelProcess { return inOwnGroup(s.fork(s.holder)) }, true, false, false},
+		"an orphan below timeout": {func(s scene) *modelProcess {
+			timeout := inOwnGroup(s.fork(s.holder))
+			s.look()
+			defer s.exit(timeout)
+			return s.fork(timeout)
+		}, true, false, false},
+		"a server of setsid":              {func(s scene) *modelProcess { p := s.fork(s.holder); s.setsid(p); return p }, false, false, false},
+		"the next command of the caller":  {func(s scene) *modelProcess { return s.fork(s.caller) }, false, false, false},
+		"a sibling whose script ends":     {func(s scene) *modelProcess { p := s.fork(s.caller); s.look(); s.exit(s.caller); return p }, false, false, false},
+		"the child of an older worker":    {func(s scene) *modelProcess { p := s.fork(s.older); s.look(); s.exit(s.older); return p }, false, false, false},
+		"the subshell that took the lock": {func(s scene) *modelProcess { return s.older }, true, true, true},
+		"the child of that subshell":      {func(s scene) *modelProcess { p := s.fork(s.older); s.look(); s.exit(s.older); return p }, true, true, true},
 	} {
-		group := int32(10)
-		if c.leads {
-			group = 20
-		}
-		process := func(pid, parent int32) procfs.Stat {
-			return procfs.Stat{PID: pid, Parent: parent, Group: group, Start: uint64(pid)}
-		}
-		f := New(Holder{process(20, 10), !c.leads, []int32{1, 10, 5}}, Moment{30, 30}, c.takers...)
-		for i, table := range c.snapshots {
-			now := 100 * (i + 1)
-			s := newSnapshot(Moment{uint64(now), int32(now)}, map[int32]bool{group: true})
-			s.reapers[1], s.reapers[35] = true, true
-			for pid, parent := range table {
-				s.add(process(pid, parent))
+		for isScript, keeps := range map[bool]bool{true: c.forScript, false: c.forProgram} {
+			s := scene{modelHost: newModelHost()}
+			s.caller = s.all[1]
+			s.holder = s.fork(s.caller)
+			s.older = s.fork(s.holder)
+			claim := s.ask(s.holder, isScript)
+			if c.olderIsTaker {
+				claim.Takers = []ID{idOf(s.older.Stat)}
 			}
-			if table[20] == 0 {
-				f.NoteEnd(Moment{uint64(now - 1), int32(now - 1)})
+			var want []int32
+			if p := c.play(s); keeps {
+				want = []int32{p.PID}
 			}
-			if f.IsOver() {
-				t.Errorf("%s: the family is over before snapshot %d", name, i+1)
+			s.exit(s.holder)
+			s.look()
+			if got := s.keepers(claim); !slices.Equal(got, want) {
+				t.Errorf("%s, script %v: the claim is kept by %v, want %v", name, isScript, got, want)
 			}
-			f.Follow(s)
 		}
-		var got []int32
-		for _, p := range f.Orphans() {
-			got = append(got, p.PID)
-		}
-		if !slices.Equal(got, c.want) || f.IsOver() != (c.want == nil) {
-			t.Errorf("%s: the lock is kept by %v, and over is %v; want %v", name, got, f.IsOver(), c.want)
-		}
+	}
+}
+
+// BenchmarkUpdate measures one update and the first keeper of each claim, for holders that have ended. The cost must grow with the sum of the sizes.
+func BenchmarkUpdate(b *testing.B) {
+	for _, size := range []struct{ holders, holds, children int }{{1, 1, 300}, {1, 5000, 1}, {1, 5000, 300}, {1, 5000, 5000}, {2500, 1, 1}} {
+		b.Run(fmt.Sprintf("holders=%d/holds=%d/children=%d", size.holders, size.holds, size.children), func(b *testing.B) {
+			h := newModelHost()
+			s := &Snapshot{processes: map[int32]procfs.Stat{}, parents: map[int32]parentKind{1: reapingParent}}
+			for range size.holders {
+				holder := h.fork(h.all[1])
+				for range size.holds {
+					h.ask(holder, true)
+				}
+				for range size.children {
+					child := h.fork(holder)
+					child.Parent = 1
+					s.processes[child.PID] = child.Stat
+				}
+			}
+			b.ReportAllocs()
+			for b.Loop() {
+				var picture Picture
+				picture.Update(s, h.claims)
+				for _, c := range h.claims {
+					for range picture.Keepers(c) {
+						break
+					}
+				}
+			}
+		})
 	}
 }

@@ -3,14 +3,13 @@ package family
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
-// This file asks the kernel about process groups, and about the order in which processes have begun.
+// This file asks the kernel about processes, and about the order in which they have begun.
 
 // A Moment divides the processes of this host into earlier and later ones.
 type Moment struct {
@@ -26,135 +25,167 @@ func (m Moment) Refreshed() Moment {
 	return Now()
 }
 
-// Earlier returns a moment that is about d before m.
-func (m Moment) Earlier(d time.Duration) Moment {
-	return Moment{tick: m.tick - min(m.tick, uint64(d/procfs.Tick))}
+func (m Moment) compare(other Moment) int {
+	return cmp.Or(cmp.Compare(m.tick, other.tick), cmp.Compare(m.lastPID, other.lastPID))
 }
 
-func (m Moment) before(other Moment) bool {
-	return m.tick < other.tick || m.tick == other.tick && m.lastPID < other.lastPID
-}
+func (m Moment) before(other Moment) bool { return m.compare(other) < 0 }
 
-// precedes reports whether p has begun after m.
-func (m Moment) precedes(p procfs.Stat) bool { return m.before(Moment{p.Start, p.PID}) }
+func birthOf(p procfs.Stat) Moment { return Moment{p.Start, p.PID} }
 
-func byAge(p, q procfs.Stat) int {
-	return cmp.Or(cmp.Compare(p.Start, q.Start), cmp.Compare(p.PID, q.PID))
-}
-
-// A Holder is a living process, as it was when it got a lock.
+// A Holder is a process, as it was when it first asked for a lock. It is never changed.
 type Holder struct {
 	procfs.Stat
-	hasCaller bool    // its parent is in its group, as a calling script is
-	ancestors []int32 // only these can get its orphans
-}
 
-// Find returns false if the process has ended or is hidden, or if its group belongs to an outer pid namespace.
-func Find(id ID) (h Holder, ok bool) {
-	s, err := procfs.Read(int(id.PID))
-	if err != nil || s.Ended() || s.Group == 0 || id.Start != 0 && id.Start != s.Start {
-		return h, false
-	}
-	group, err := unix.Getpgid(int(s.Parent))
-	return Holder{s, s.Parent != 0 && err == nil && group == int(s.Group), ancestorsOf(s)}, true
+	// Ancestors has the parent first. It always ends with process 1, whose Start is 0 if /proc hides the way to it.
+	Ancestors []ID
 }
 
 const maxAncestors = 32
 
-// ancestorsOf always includes process 1, even if /proc hides the processes below it.
-func ancestorsOf(p procfs.Stat) []int32 {
-	list := []int32{1}
-	for err := error(nil); err == nil && p.Parent > 1 && len(list) < maxAncestors; {
-		list = append(list, p.Parent)
-		p, err = procfs.Read(int(p.Parent))
+// Find returns nil if the process has ended or is hidden. A Start of 0 matches any process with that pid.
+func Find(id ID) *Holder {
+	p, err := procfs.Read(int(id.PID))
+	if err != nil || p.Ended() || id.Start != 0 && id.Start != p.Start {
+		return nil
 	}
-	return list
-}
-
-// Birth is the moment of a grant whose time is unknown.
-func (h Holder) Birth() Moment { return Moment{h.Start, h.PID} }
-
-// A Snapshot is the living processes of some groups. It is never changed.
-type Snapshot struct {
-	at        Moment // it has all processes that had begun by then
-	groups    map[int32]bool
-	processes map[int32]procfs.Stat
-	byGroup   map[int32][]procfs.Stat
-	children  map[int32][]procfs.Stat
-	reapers   map[int32]bool // the parents in which orphans have ended up
-}
-
-func newSnapshot(at Moment, groups map[int32]bool) *Snapshot {
-	return &Snapshot{
-		at: at, groups: groups, processes: map[int32]procfs.Stat{}, reapers: map[int32]bool{},
-		byGroup: map[int32][]procfs.Stat{}, children: map[int32][]procfs.Stat{},
-	}
-}
-
-func (s *Snapshot) add(p procfs.Stat) {
-	s.processes[p.PID] = p
-	s.byGroup[p.Group] = append(s.byGroup[p.Group], p)
-	s.children[p.Parent] = append(s.children[p.Parent], p)
-}
-
-// Look lists the processes of the groups. It reads no file of any other process but their parents, because such
-// a read can wait for that process. It leaves out the processes that /proc hides.
-func Look(groups map[int32]bool) (*Snapshot, error) {
-	s := newSnapshot(Now(), groups)
-	pids, err := procfs.PIDs()
-	if err != nil {
-		return nil, err
-	}
-	// Children come first. If one is seen as an orphan, its parent is then seen to have ended.
-	for _, pid := range slices.Backward(pids) {
-		group, err := unix.Getpgid(pid)
-		if err != nil || !groups[int32(group)] {
-			continue
+	h := &Holder{Stat: p}
+	for p.Parent > 0 && len(h.Ancestors) < maxAncestors-1 {
+		parent, err := procfs.Read(int(p.Parent))
+		if err != nil {
+			h.Ancestors = append(h.Ancestors, ID{PID: p.Parent})
+			break
 		}
-		p, err := procfs.Read(pid)
-		switch {
-		case err == nil && !p.Ended():
-			s.add(p)
-		case err == unix.EMFILE, err == unix.ENFILE, err == unix.ENOMEM:
+		p, h.Ancestors = parent, append(h.Ancestors, idOf(parent))
+	}
+	if p.PID != 1 {
+		h.Ancestors = append(h.Ancestors, ID{PID: 1})
+	}
+	return h
+}
+
+// HasGroup is false if the holder's process group belongs to an outer pid namespace. Its children cannot be found then.
+func (h *Holder) HasGroup() bool { return h.Group != 0 }
+
+// A Snapshot has the living processes that may matter to some claims.
+type Snapshot struct {
+	processes map[int32]procfs.Stat
+	parents   map[int32]parentKind
+}
+
+type parentKind uint8
+
+const (
+	trueParent    parentKind = iota // it has begun its children
+	reapingParent                   // orphans end up in it
+	endedParent                     // it has ended while the snapshot was taken
+)
+
+// maxListings bounds the work of one look on a host whose processes end all the time.
+const maxListings = 3
+
+// Look takes one snapshot for all claims. It reads only the files of their groups, of the sessions of scripts, and of
+// the parents of these, because such a read can wait for its process. It leaves out the processes that /proc hides.
+func (pic *Picture) Look(claims []*Claim) (*Snapshot, error) {
+	s := &Snapshot{processes: map[int32]procfs.Stat{}, parents: map[int32]parentKind{}}
+	groups, sessions := map[int32]bool{}, map[int32]bool{} // a session is true if all of it is wanted
+	holders := map[ID]procfs.Stat{}
+	for _, c := range claims {
+		h, known := holders[idOf(c.Holder.Stat)]
+		if !known {
+			h = c.Holder.Stat
+			if p := pic.processes[idOf(h)]; p != nil {
+				h = p.Stat
+			}
+			h = s.addHolder(h)
+			holders[idOf(c.Holder.Stat)] = h
+		}
+		groups[h.Group], sessions[h.Session] = true, sessions[h.Session] || c.IsScript
+	}
+	// A process that ends between the listing and its turn may have begun another one, which only a further listing has.
+	var listed []int
+	for range maxListings {
+		pids, err := procfs.PIDs()
+		if err != nil {
 			return nil, err
 		}
+		slices.Sort(pids)
+		hasLost := false
+		for _, pid := range slices.Backward(pids) { // the youngest are the most likely to end
+			if _, isOld := slices.BinarySearch(listed, pid); isOld {
+				continue
+			}
+			hasEnded, err := s.add(pid, groups, sessions)
+			if err != nil {
+				return nil, err
+			}
+			hasLost = hasLost || hasEnded
+		}
+		if listed = pids; !hasLost {
+			break
+		}
 	}
-	for parent, children := range s.children {
-		s.reapers[parent] = s.isReaper(parent, children[0])
+	for _, p := range s.processes {
+		if _, known := s.parents[p.Parent]; !known {
+			s.parents[p.Parent] = kindOfParent(p)
+		}
 	}
 	return s, nil
 }
 
-// isReaper tells init and subreapers from the shell that has begun a pipeline.
-func (s *Snapshot) isReaper(parent int32, child procfs.Stat) bool {
-	if parent == 0 {
-		return false
+// addHolder follows a living holder to its present group, as after setsid(2). It returns the latest that is known.
+func (s *Snapshot) addHolder(h procfs.Stat) procfs.Stat {
+	p, err := procfs.Read(int(h.PID))
+	if err != nil || idOf(p) != idOf(h) || p.Ended() {
+		return h
 	}
-	session, err := unix.Getsid(int(parent))
-	if err == nil && session != int(child.Session) {
-		return true
-	}
-	if parent == 1 {
-		return !s.isInGroup(parent, child.Group) // otherwise it is the script of a container
-	}
-	p, err := procfs.Read(int(parent))
-	return err == nil && p.Name() == procfs.ShepherdName
+	s.processes[p.PID] = p
+	return p
 }
 
-// mayBeOrphanOf reports whether p is where an orphan of the holder would be.
-func (s *Snapshot) mayBeOrphanOf(h Holder, p procfs.Stat) bool {
-	return s.reapers[p.Parent] && slices.Contains(h.ancestors, p.Parent) && byAge(h.Stat, p) < 0
+// add reads a process if it is wanted.
+func (s *Snapshot) add(pid int, groups, sessions map[int32]bool) (hasEnded bool, _ error) {
+	session, err := unix.Getsid(pid)
+	isWhole, isWanted := sessions[int32(session)]
+	if isWanted && !isWhole {
+		var group int
+		group, err = unix.Getpgid(pid)
+		isWanted = groups[int32(group)]
+	}
+	if _, isHolder := s.processes[int32(pid)]; err != nil || !isWanted || isHolder {
+		return err == unix.ESRCH, nil
+	}
+	p, err := procfs.Read(pid)
+	switch {
+	case err == unix.EMFILE, err == unix.ENFILE, err == unix.ENOMEM:
+		return false, err
+	case err != nil, p.Ended():
+		return true, nil
+	}
+	s.processes[p.PID] = p
+	return false, nil
 }
 
-func (s *Snapshot) isInGroup(pid, group int32) bool { return s.processes[pid].Group == group }
-
-func (s *Snapshot) has(id ID, group int32) bool {
-	return s.isInGroup(id.PID, group) && s.processes[id.PID].Start == id.Start
-}
-
-// MayHaveChildren reports whether a family that had been followed since the moment could have members.
-func (s *Snapshot) MayHaveChildren(h Holder, since Moment) bool {
-	return slices.ContainsFunc(s.byGroup[h.Group], func(p procfs.Stat) bool {
-		return since.precedes(p) && (p.Parent == h.PID || slices.Contains(h.ancestors, p.Parent) && !s.isInGroup(p.Parent, h.Group))
-	})
+// kindOfParent tells init and subreapers from the shell that has begun a pipeline.
+func kindOfParent(child procfs.Stat) parentKind {
+	if child.Parent == 0 {
+		return trueParent
+	}
+	session, err := unix.Getsid(int(child.Parent))
+	switch {
+	case err == unix.ESRCH:
+		return endedParent
+	case err == nil && session != int(child.Session):
+		return reapingParent
+	}
+	p, err := procfs.Read(int(child.Parent))
+	switch {
+	case err == nil && p.Ended(), err == unix.ESRCH, err == unix.ENOENT && unix.Kill(int(child.Parent), 0) == unix.ESRCH:
+		return endedParent
+	case child.Parent == 1 && (err != nil || p.Group != child.Group): // otherwise it is the script of a container
+		return reapingParent
+	case err == nil && p.Name() == procfs.ShepherdName:
+		return reapingParent
+	}
+	return trueParent
 }

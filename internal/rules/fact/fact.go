@@ -15,6 +15,7 @@ type Kept string
 const (
 	KeptLeftovers Kept = "leftovers" // processes that the command has left behind
 	KeptCutShort  Kept = "cut_short" // likewise, and the command was killed or cancelled, or has left them unasked
+	KeptKilled    Kept = "killed"    // KeptCutShort after a kill or a cancel; only a note has it, and it cancels the waiting steps
 	KeptIntended  Kept = "intended"  // processes that go on with the job after the success of its command
 	KeptChild     Kept = "child"     // a child of a program that has left its hold
 	KeptOutside   Kept = "outside"   // work outside the job's processes, such as a container

@@ -1,7 +1,7 @@
 import io.github.lockerd.Lockerd;
 import java.util.concurrent.FutureTask;
 
-/** Takes locks under a drain: inside a hold, and in another thread. */
+/** Takes locks under a drain: inside a hold, in another thread, and after the hold. */
 public class Nested {
     public static void main(String[] args) throws Exception {
         try (var job = Lockerd.acquire("job")) {
@@ -9,9 +9,13 @@ public class Nested {
             try (var step = Lockerd.tryAcquire("nested").orElseThrow()) {
                 System.out.println("nested");
             }
-            var beside = new FutureTask<>(() -> Lockerd.tryAcquire("beside", "--quiet").isEmpty());
+            var beside = new FutureTask<>(() -> {
+                Lockerd.tryAcquire("beside").orElseThrow().close();
+                return "beside";
+            });
             new Thread(beside).start();
-            System.out.println(beside.get() ? "outside" : "granted");
+            System.out.println(beside.get());
         }
+        System.out.println(Lockerd.tryAcquire("after", "--quiet").isEmpty() ? "outside" : "granted");
     }
 }

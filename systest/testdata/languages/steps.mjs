@@ -1,4 +1,4 @@
-// Takes locks under a drain: inside a hold, and beside one.
+// Takes locks under a drain: inside a hold, beside one, and after it.
 import { execFileSync } from "node:child_process";
 import { withLock } from "./lockerd.mjs";
 
@@ -9,9 +9,7 @@ const step = (name) => withLock(name, () => console.log(name), { options: ["--tr
 let askBeside = () => {};
 const beside = new Promise((resolve) => {
   askBeside = resolve;
-})
-  .then(() => step("beside"))
-  .catch(() => console.log("outside"));
+}).then(() => step("beside"));
 
 await withLock("job", async () => {
   execFileSync("sh", ["stop.sh"], { stdio: "inherit" });
@@ -19,3 +17,4 @@ await withLock("job", async () => {
   askBeside();
   await beside;
 });
+await step("after").catch(() => console.log("outside"));

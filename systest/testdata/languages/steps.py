@@ -1,4 +1,4 @@
-"""Takes locks under a drain: inside a hold, and beside one."""
+"""Takes locks under a drain: inside a hold, beside one, and after it."""
 
 import asyncio
 import subprocess
@@ -47,10 +47,13 @@ resume()
 asyncio.run(job())
 resume()
 holds, done = threading.Event(), threading.Event()
-threading.Thread(target=serve, args=(holds, done)).start()
+server = threading.Thread(target=serve, args=(holds, done))
+server.start()
 holds.wait(60)
+step("beside")
+done.set()
+server.join()
 try:
-    step("beside")
+    step("after")
 except Busy:
     print("outside")
-done.set()

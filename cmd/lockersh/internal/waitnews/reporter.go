@@ -43,6 +43,7 @@ func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int
 		observers.Go(func() { s.watchHolders(ctx, l, s.Verbose || outlet.IsUsableTerminal(syscall.Stderr)) })
 		observers.Go(func() { s.watchDrain(ctx, l) })
 	}
+	observers.Go(func() { watchAncestors(ctx, l) })
 	if !s.Local {
 		observers.Go(func() { s.syncForKilledHolders(ctx, l) })
 	}

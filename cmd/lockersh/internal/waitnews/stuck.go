@@ -16,7 +16,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// This file warns of a wait that may never end: behind a silent host, a stuck hold, left work, or a drain.
+// This file warns of a wait that may never end: behind a silent host, a stuck hold, left work, a drain, or an ancestor.
 
 // stuckEvery is the time between two looks at the server's news. If the news is overdue, the server must be
 // asked. Later waiters then look less often, so that a long queue causes little load.
@@ -64,6 +64,20 @@ func (s Reporter) watchDrain(ctx context.Context, l *locker.Locker) {
 	for ctxtime.Sleep(ctx, stuckEvery) == nil {
 		if drain, ok := l.Drain(); ok {
 			outlet.Notice(s.Quiet, "waiting: %s", explain.Drain(drain))
+			return
+		}
+	}
+}
+
+// watchAncestors prints one line if an ancestor's hold is in the way. Like the warning of a deadlock, it ignores --quiet.
+// It sends no request.
+func watchAncestors(ctx context.Context, l *locker.Locker) {
+	for ctxtime.Sleep(ctx, stuckEvery) == nil {
+		holds, _ := l.Obstacles()
+		i := slices.IndexFunc(holds, func(h locker.HoldInfo) bool { return h.OfAncestor })
+		if i >= 0 {
+			fmt.Fprintf(outlet.Stderr(), "lockersh: waiting: %s is held by process %d, an ancestor of this call; if that process waits for this call, both hang: leave out one of the two locks\n",
+				transport.Printable(holds[i].Lock), holds[i].PID)
 			return
 		}
 	}

@@ -30,11 +30,14 @@ func NoteCutShort(l *locker.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func
 		}
 		for {
 			err := ctxtime.Sleep(ctx, cutShortPause)
-			if err != nil || !anyEnd && !WasKilled(exit) {
+			kind := fact.KeptCutShort
+			if err == nil && WasKilled(exit) {
+				kind = fact.KeptKilled
+			} else if err != nil || !anyEnd {
 				return
 			}
 			status, known := exit.Status(ExitPatience)
-			err = l.KeptAfter(ctx, transport.Exit{Known: known, Status: uint8(status)}, fact.KeptCutShort, fmt.Sprintf("processes that pid %d has left behind", pid))
+			err = l.KeptAfter(ctx, transport.Exit{Known: known, Status: uint8(status)}, kind, fmt.Sprintf("processes that pid %d has left behind", pid))
 			if !errors.Is(err, locker.ErrNoServer) {
 				return
 			}

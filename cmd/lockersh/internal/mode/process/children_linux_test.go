@@ -23,6 +23,8 @@ kind() { await test -s pid; await named; lockersh --locklist --json | sed -n "/k
 	for _, c := range []struct{ name, script, out string }{
 		{"a killed script", `sh -c "$take; sh work; :"` + killed + `kept`, "75 free"},
 		{"work in the background", `sh -c "$take; sh work &"; await test -s pid; kept`, "75 free"},
+		{"the last line of a script whose caller ends too", `sh -c 'sh -c "$take; sh work &"; :'; await test -s pid; kept`, "75 free"},
+		{"work in a group of its own", `sh -c "$take; timeout 1h sh -c 'echo \$PPID >top; exec sh work' &"; await test -s pid; kept top`, "75 free"},
 		{"the subshell that took the lock", `sh -c "($take; sh work; :) & echo \$! >sub; until test -s pid; do sleep 0.05; done"; kept sub`, "75 free"},
 		{"a killed caller of --stdio", `sh -c "$stdio; sh work 3>&- & wait"` + killed + `kept`, "75 free"},
 
@@ -34,7 +36,7 @@ kind() { await test -s pid; await named; lockersh --locklist --json | sed -n "/k
 		{"a server in its own session", `sh -c "$take; setsid sh work &"; free`, "free"},
 		{"a worker from before the grant", `sh -c "sh work & $take"; free`, "free"},
 		{"a sibling", `sh -c "$take; >held; until test -s pid; do sleep 0.05; done" & await test -e held; sh work & free`, "free"},
-		{"the next command of the caller", `sh -c 'sh -c "$take; :"; sh work &'; free`, "free"},
+		{"the next command of the caller", `sh -c 'sh -c "$take; :"; sh work; :' & await test -s pid; free`, "free"},
 		{"a child that waits for the lock", `sh -c "$take; lockersh --lock $A --quiet touch ran &"; await test -e ran; free`, "free"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

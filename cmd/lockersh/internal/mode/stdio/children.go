@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/call"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/work"
 	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/family"
+	"github.com/lockerd/lockerd/internal/host/pidfd"
 )
 
 // This file holds the release back if the caller has ended, and may have left children. Only the host's node has followed
@@ -19,14 +21,24 @@ const exitTime = 300 * time.Millisecond
 
 // childFinder returns caller.mayHaveChildren. All calls of a helper share one look, because their inputs end together.
 func childFinder(id family.ID) func(since family.Moment) bool {
-	holder, found := family.Find(id)
-	look := sync.OnceValues(func() (*family.Snapshot, error) { return family.Look(map[int32]bool{holder.Group: true}) })
+	holder := family.Find(id)
+	look := sync.OnceValues(func() (*family.Picture, error) {
+		picture, claims := new(family.Picture), []*family.Claim{{Holder: holder}}
+		snapshot, err := picture.Look(claims)
+		if err == nil {
+			picture.Update(snapshot, claims)
+		}
+		return picture, err
+	})
 	return func(since family.Moment) bool {
-		if !found {
+		if holder == nil || !holder.HasGroup() {
 			return false
 		}
-		snapshot, err := look()
-		return err != nil || snapshot.MayHaveChildren(holder, since)
+		picture, err := look()
+		for range picture.Keepers(&family.Claim{Holder: holder, Since: since}) {
+			return true
+		}
+		return err != nil
 	}
 }
 
@@ -54,9 +66,9 @@ func (a *callerAnchor) giveUp() {
 	a.Close()
 }
 
-// leavesHoldToNode is called at the end of the input. granted is the moment at which the caller was told of its lock.
-func (c *session) leavesHoldToNode(l *locker.Locker, granted family.Moment) bool {
-	if c.in.hasLastLine() || !c.caller.mayHaveChildren(granted) {
+// leavesHoldToNode is called at the end of the input. asked is the moment of the request.
+func (c *session) leavesHoldToNode(l *locker.Locker, asked family.Moment) bool {
+	if c.in.hasLastLine() || !c.caller.mayHaveChildren(asked) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), exitTime)
@@ -64,6 +76,9 @@ func (c *session) leavesHoldToNode(l *locker.Locker, granted family.Moment) bool
 	ended := c.caller.exit.Await(ctx)
 	if !ended && !c.caller.hasEnded() {
 		return false // it has closed the input, which is a release
+	}
+	if c.caller.exit.Outcome(work.ExitPatience) == pidfd.Clean {
+		return false // no child has its input, and after a success no other child keeps the lock
 	}
 	ctx, cancel = context.WithTimeout(context.Background(), call.AnchorTime)
 	defer cancel()
