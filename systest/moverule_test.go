@@ -88,14 +88,15 @@ func TestHoldersUnderMoveAfterAreToldOrPausedInAnOutage(t *testing.T) {
 		"released": {"sh", `lockersh --lock m/released --for $$; lockersh --lock m/released --release; echo held; ` + untilEnd, "", false},
 		"limited":  {"sh", `lockersh --lock m/limited --for $$; lockersh -q --lock m/limited --for $$ --hold 1h; echo held; ` + untilEnd, "", true},
 	}
-	runs := make(map[string]*shellRun)
+	runs, sh := make(map[string]*shellRun), d.shell()
+	sh.attr.Setpgid = true // a failed test ends the scripts' children too
 	for name, h := range holders {
 		_, err := exec.LookPath(h.needs)
 		if err != nil {
 			t.Logf("%s is missing, so its client is left out", h.needs)
 			continue
 		}
-		runs[name] = d.shell().start(h.script)
+		runs[name] = sh.start(h.script)
 	}
 	for _, r := range runs {
 		r.shows("held")
