@@ -50,6 +50,7 @@ func TestSimulatedServersLimitAgents(t *testing.T) {
 			order(), order("w2"), order("w1", "w2"), end,
 			schema.RemoveServer{ID: a.up[0].self.id, Name: "s1", Addr: a.up[0].self.addr},
 			schema.RevokeToken{ID: 1},
+			schema.ListToken{ID: 1, Name: "ann", Role: "admin", Key: "k", Expires: 1},
 			schema.Reopen{Last: true},
 			schema.NodeGone{Node: w2.pending.Incarnation()},
 			schema.Pause{Scope: schema.ScopeHost, Name: "elsewhere"},

@@ -226,6 +226,16 @@ func (rt *router) allLinks() []*uplink.Link {
 	return list
 }
 
+// linkTo returns the link to the server with this id, or nil.
+func (rt *router) linkTo(id string) *uplink.Link {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if l := rt.links[id]; l != nil {
+		return l.Link
+	}
+	return nil
+}
+
 // leaderCluster returns the id of the leader's cluster. The id is empty if this node has never been connected
 // to the leader, or only before the cluster was formed. A link that is down counts too: the node may have
 // holds of that cluster, and must not take a new one for it.

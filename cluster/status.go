@@ -49,6 +49,7 @@ func (n *Node) Report(ctx context.Context, digest bool) (api.Status, error) {
 	if n.server != nil {
 		n.server.describe(&s, &f)
 		n.server.addLimits(&f)
+		f.TokenFiles = n.endingFiles(ctx)
 	}
 	if f.Bootstrap != "" && f.NoLeader != nil {
 		f.Around = n.server.lookAround(ctx)

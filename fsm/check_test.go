@@ -144,6 +144,17 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		{"I19: tokens are revoked in a table of format 2", func(m *Machine) { m.format, m.revoked = 2, []uint64{1} }},
 		{"I19: revoked token 1 is", func(m *Machine) { m.format, m.revoked = schema.FormatTokens, []uint64{1, 1} }},
 		{"I19: revoked token 1 is", func(m *Machine) { m.format, m.revoked = schema.FormatTokens, []uint64{2, 1} }},
+		{"I19: token files are listed in a table of format", func(m *Machine) { m.tokenFiles = make([]schema.ListToken, 1) }},
+		{"I19: token file 0: a token file needs", func(m *Machine) {
+			*m = *New()
+			m.format, m.tokenFiles = 17, make([]schema.ListToken, 1)
+		}},
+		{"I19: token file 1 is repeated", func(m *Machine) {
+			f := schema.ListToken{ID: 1, Name: "ann", Role: "client", Key: "k", Expires: 1}
+			*m = *New()
+			m.format, m.tokenFiles = 17, []schema.ListToken{f, f}
+		}},
+		{"I19: 16385 token files", func(m *Machine) { m.tokenFiles = make([]schema.ListToken, schema.MaxTokenFiles+1) }},
 		{"I19: 65537 tokens", func(m *Machine) { m.format, m.revoked = schema.FormatTokens, make([]uint64, maxRevoked+1) }},
 		{"I11: there are 2 turns for 3 claimants", func(m *Machine) { m.turns.live[claimant{}] = 9 }},
 		{"I11: the time of the turn of \"eve\" is wrong", func(m *Machine) { m.turns.list[1].at = 9 }},

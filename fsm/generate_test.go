@@ -259,6 +259,10 @@ func (s *script) plainCommand() schema.Command {
 		if s.next(2) == 0 {
 			return schema.RevokeToken{ID: uint64(s.next(4)) << 62}
 		}
+		if n := uint64(s.next(16)); n < 8 {
+			issued := n % 4 * 400_000 // two steps make a file stale
+			return schema.ListToken{ID: 6 - n%6, Name: "ann", Role: "client", Key: "k", Issued: issued, Expires: issued + 60}
+		}
 	case 16, 17, 18, 19:
 		return s.order()
 	}

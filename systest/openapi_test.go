@@ -196,7 +196,11 @@ func TestNodesAnswerAsOpenAPIDescribes(t *testing.T) {
 		if strings.HasPrefix(route, "post ") {
 			readAll()
 			d.try(t, "unix", server.Admin(), route, http.StatusUnsupportedMediaType, nothing)
-			d.try(t, "unix", server.Admin(), route, http.StatusOK, nothing)
+			want := http.StatusOK
+			if route == "post /v1/tokens" { // no example can have this cluster's key and today's date
+				want = http.StatusConflict
+			}
+			d.try(t, "unix", server.Admin(), route, want, nothing)
 		}
 	}
 }

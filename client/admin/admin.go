@@ -64,7 +64,7 @@ type Options struct {
 	// With a key, certificates or a token, the client uses TLS. A node must prove its identity before
 	// it gets the token. Files are read again for each request, so a Client survives a key rotation.
 	KeyFile                       string // from lockctl keygen; the server key makes an administrator
-	CertFile, CertKeyFile, CAFile string // PEM, for a site with its own authority
+	CertFile, CertKeyFile, CAFile string // PEM, for a site with its own authority; a token file serves as all three
 	Token                         string // from lockctl token
 
 	// User is the name that the client states with KeyFile. The default is the login name.

@@ -150,7 +150,7 @@ func (c *Client) needsServer(path string) bool {
 }
 
 func (c *Client) hasRights() bool {
-	return c.options.Token != "" || c.creds != nil && c.creds.Role() == keys.Server
+	return c.options.Token != "" || c.creds != nil && (c.creds.Role() == keys.Server || c.creds.Token() != nil)
 }
 
 // needsProof reports whether the answer may depend on the proof of the user, which only the node of this host has.

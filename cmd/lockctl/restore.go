@@ -94,6 +94,7 @@ If a server still has its data, prefer lockctl recover: that data is usually new
 				return refusal(err)
 			}
 			err = p.printBackup(h, table)
+			p.tellUndoneRevocations(table, h.Time)
 			p.say("\nRestored. %s", n.nextSteps())
 			return err
 		},
@@ -153,7 +154,8 @@ node through which it came: both would send it again.`,
 			if err := s.Recover(time.Duration(n.settle)); err != nil {
 				return refusal(err)
 			}
-			p.say("Recovered. %s", n.nextSteps())
+			p.tellUndoneRevocations(s.Table, s.Header.Time)
+			p.say("\nRecovered. %s", n.nextSteps())
 			if p.json {
 				return p.printBackup(s.Header, s.Table)
 			}

@@ -17,4 +17,6 @@
 //   - The visitors of a proxy on this host get no rights from its address or user id.
 //   - Unless Config.Break is "any", a name that is only stated ends no hold whose user was proven. A holder
 //     shows by the id of its request that the hold is its own: see [Control.MayActAsOwner].
+//   - A token file gives rights only while the table lists it as valid. Afterwards, its bearer can only keep and
+//     release the holds whose ids it knows: see [Control.CheckAccess]. Doubt never counts as a revocation.
 package access

@@ -96,7 +96,7 @@ func (p *webPort) stream(w http.ResponseWriter, r *http.Request, id uint64, atta
 			return false
 		}
 		if r.Context().Err() != nil {
-			err = errors.New(clientClosed)
+			err = whyEnded(r)
 		}
 		switch {
 		case err != nil && pulse:

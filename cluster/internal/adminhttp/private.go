@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console"
 )
 
@@ -13,16 +14,20 @@ func isProbe(r *http.Request) bool {
 	return r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics"
 }
 
-// admit enforces lockerd --http-private. If it returns false, it has answered the request. It checks a token only if the
-// connection proves too little, because that check needs a leader.
+// admit enforces lockerd --http-private, and refuses a caller whose access has lapsed. If it returns false, it has answered
+// the request. It checks a plain token only if the connection proves too little, because that check needs a leader.
 func (p *webPort) admit(w http.ResponseWriter, r *http.Request) bool {
-	if !p.access.HTTPIsPrivate() || isProbe(r) || console.IsStatic(r) || !connected(r).IsStranger() {
+	if isProbe(r) || console.IsStatic(r) {
+		return true
+	}
+	needsProof, canLapse := p.access.HTTPIsPrivate() && connected(r).IsStranger(), mayLapse(r)
+	if !needsProof && !canLapse {
 		return true
 	}
 	var err error
-	if !console.IsNavigation(r) { // which is no refusal for the audit log, because each page of a signed-in user begins so
+	if canLapse || !console.IsNavigation(r) { // which is no refusal for the audit log, because each page of a signed-in user begins so
 		err = p.checkReader(r)
-		if err == nil {
+		if err == nil || !needsProof && !access.IsDenied(err) {
 			return true
 		}
 	}

@@ -533,6 +533,7 @@ func (*adminFake) Jobs(context.Context, history.JobQuery) (api.Jobs, error) { re
 
 func (*adminFake) Commands(context.Context, []schema.Process) []string { return nil }
 func (*adminFake) Note(schema.Note)                                    {}
+func (*adminFake) KeyUsers(context.Context) api.TokenFiles             { return api.TokenFiles{} }
 func (*adminFake) IsLimitedAgent() bool                                { return false }
 
 func (*adminFake) DrawOnLeader(context.Context, console.Visit) (console.Drawing, error) {

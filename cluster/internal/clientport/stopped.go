@@ -144,6 +144,9 @@ func (s *session) waitOutsideQueue(h *sessionHold, look func() (pause time.Durat
 			return false
 		}
 	}
+	if lapse := s.checkAccess(&q); lapse != nil {
+		return s.refuse(lapse)
+	}
 	q.Age += time.Since(h.arrived)
 	q.Call.Age = uint32(min(int64(q.Call.Age)+time.Since(h.arrived).Milliseconds(), math.MaxUint32))
 	q.Returned = true // it has lost its place, so a full share must not refuse it

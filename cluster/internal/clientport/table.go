@@ -2,6 +2,7 @@ package clientport
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/view"
@@ -51,6 +52,9 @@ func (s *session) holdsOnHost(q *transport.Request) bool {
 		return s.refuse(fault(err))
 	}
 	l = s.cfg.Access.VisibleLocks(s.caller(q), l)
+	if s.lapsed {
+		l = api.Locks{Holds: slices.DeleteFunc(l.Holds, s.hides)}
+	}
 	return s.sendHolds(len(l.Holds), func(i int) api.Hold { return l.Holds[i] }, len(l.Waiters), func(i int) api.Waiter { return l.Waiters[i] })
 }
 
@@ -98,6 +102,10 @@ func (s *session) holders(lock string) bool {
 	why, err := s.node.Holders(s.ctx, lock)
 	if err != nil {
 		return s.refuse(fault(err))
+	}
+	if s.lapsed {
+		own := slices.DeleteFunc(why.Holders, func(h api.Holder) bool { return s.hides(h.Hold) })
+		why = api.Why{Lock: why.Lock, Holds: len(own), Holders: own}
 	}
 	for _, h := range why.Holders {
 		s.out = transport.AppendHold(s.out, encode(h.Hold))

@@ -45,7 +45,11 @@ func (s *session) watchProcesses(first *transport.Request) bool {
 			w.stop()
 		}
 	}()
+	defer s.watchAccess(first)()
 	for err := ws.take(first); ; {
+		if lapse := s.cutShort.Load(); lapse != nil {
+			err = lapse
+		}
 		if err != nil {
 			s.endOnError(err)
 			return false

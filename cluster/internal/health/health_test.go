@@ -90,6 +90,9 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"rules", api.Warning, "(n1), (n2)", func(f *Facts) { f.Members[1].ID, f.Access["2"] = "2", Access{Policy: "b"} }},
 		{"rules", api.Warning, "no address", func(f *Facts) { f.UnknownHosts = []string{"a"} }},
 		{"keys", api.Notice, "(n1), (n2)", func(f *Facts) { f.Members[0].Keys, f.Members[1].Keys = []string{"a"}, []string{"a", "b"} }},
+		{"tokens", api.Notice, "ann (0000000000000007)", func(f *Facts) {
+			f.TokenFiles = TokenFiles{Valid: []schema.ListToken{{ID: 7, Name: "ann", Key: "a", Expires: 1 << 30}}, Keys: []string{"a", "b"}}
+		}},
 		{"client-port", api.Critical, ":1751 is not open", func(f *Facts) { f.ClosedPort = &net.TCPAddr{Port: 1751} }},
 		{"server", api.Warning, "lockctl remove n2", func(f *Facts) { f.Servers[1].Reachable = false }},
 		{"slow-disk", api.Warning, "n2 needs 100ms", func(f *Facts) { f.Reports["2"] = Report{DiskWrite: slowDisk} }},

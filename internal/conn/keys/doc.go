@@ -8,7 +8,7 @@
 // There are three roles, from highest to lowest: server, agent and client. Each role has a secret.
 // Each arrow is one derivation, by HKDF with SHA-256 and a label of its own:
 //
-//	server secret ──► server authority, which also signs tokens
+//	server secret ──► server authority, which also signs tokens and token files
 //	      ▼
 //	agent secret  ──► agent authority
 //	      │       ──► gossip key
@@ -24,6 +24,8 @@
 //   - A certificate issued from a key names a role, and is valid if that role's authority has
 //     signed it. Nothing else in it is checked, not even its dates, so the hosts' clocks do not
 //     matter.
+//   - A token file proves no role of a node. The handshake checks only its signature, so the user of a
+//     connection must check [Peer.Token].
 //   - Every connection is TLS 1.3, with a full handshake.
 //   - No handshake sends the secret of a key, and no error quotes one.
 package keys

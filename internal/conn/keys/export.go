@@ -36,11 +36,16 @@ func export(list []Key, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	private, err := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
+	return bundle(cert.Certificate[0], cert.PrivateKey, list)
+}
+
+// bundle returns a certificate, its private key and the authorities of the nodes, in PEM.
+func bundle(cert []byte, key any, list []Key) ([]byte, error) {
+	private, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, fmt.Errorf("encode the private key: %w", err)
 	}
-	text := appendPEM(appendPEM(nil, "CERTIFICATE", cert.Certificate[0]), "PRIVATE KEY", private)
+	text := appendPEM(appendPEM(nil, "CERTIFICATE", cert), "PRIVATE KEY", private)
 	return appendNodeAuthorities(text, list)
 }
 

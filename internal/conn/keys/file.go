@@ -50,8 +50,11 @@ func ReadFile(path string) ([]Key, error) {
 
 // IsSecret reports whether a supposed file name looks like a key or a token. No message may show it.
 func IsSecret(name string) bool {
-	return strings.HasPrefix(name, "lockerd-") && strings.Contains(name, "-1.") && len(name) > 2*secretSize
+	return strings.HasPrefix(name, "lockerd-") && strings.Contains(name, "-1.") && len(name) > 2*secretSize || strings.Contains(name, privateMark)
 }
+
+// privateMark is in every PEM text with a private key, such as a token file.
+const privateMark = "PRIVATE KEY-----"
 
 // readFile returns the content of a small text file. The parameter what describes the file in
 // errors, for example "key file".

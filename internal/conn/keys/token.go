@@ -46,7 +46,8 @@ func ParseTokenID(s string) (TokenID, error) {
 	return TokenID(n), nil
 }
 
-// Token gives its bearer a role at the HTTP port.
+// Token gives its bearer a role at the HTTP port. That of a token file works at the client port too, may also have
+// the role client, and has neither Authorities nor a text.
 type Token struct {
 	ID      TokenID `json:"id"`
 	Role    string  `json:"role"`    // Admin, Operator or Reader
@@ -104,7 +105,10 @@ func validName(name string) bool {
 	return name != "" && len(name) <= maxTokenName && !strings.ContainsFunc(name, func(r rune) bool { return !strconv.IsPrint(r) || r == '\ufffd' })
 }
 
-var errNoToken = errors.New("this is not a whole token: lockctl token makes one")
+var (
+	errNoToken     = errors.New("this is not a whole token: lockctl token makes one")
+	errIsTokenFile = errors.New("this is not a plain token: name a file from lockctl token create in LOCKERD_CLIENT_CONFIG")
+)
 
 // ParseToken reads a token, and checks that it is not truncated or damaged. A forged token passes
 // this check, because the signature is checked with a public key from the token itself. Nodes use
@@ -119,6 +123,9 @@ func ParseToken(text string) (Token, error) {
 func parseToken(text string) (t Token, signer Key, err error) {
 	text = trim(text)
 	rest, ok := strings.CutPrefix(text, tokenPrefix)
+	if !ok && strings.Contains(text, privateMark) {
+		return Token{}, Key{}, errIsTokenFile
+	}
 	if !ok && strings.Contains(text, "-key-1.") {
 		return Token{}, Key{}, errors.New("this is a key, not a token")
 	}

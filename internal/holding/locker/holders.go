@@ -35,7 +35,7 @@ func (l *Locker) Holders(ctx context.Context) (holds []HoldInfo, err error) {
 
 func (l *Locker) askHolders(ctx context.Context, c *conn, lock string) ([]HoldInfo, error) {
 	q := l.newRequest(transport.VerbWhy)
-	q.Locks, q.Holders = []string{lock}, true
+	q.Locks, q.Holders, q.ID = []string{lock}, true, l.opts.Request
 	err := c.request(&q)
 	if err != nil {
 		return nil, err

@@ -296,7 +296,7 @@ func (l *Locker) HostTable(ctx context.Context) (Table, error) { return l.table(
 func (l *Locker) table(ctx context.Context, host string) (Table, error) {
 	var t Table
 	q := l.newRequest(transport.VerbHolds)
-	q.OnHost = host
+	q.OnHost, q.ID = host, l.opts.Request
 	err := l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
 		t = Table{Holds: []HoldInfo{}, Waiters: []WaiterInfo{}}

@@ -271,6 +271,8 @@ func (n *Node) Note(schema.Note)     {}
 func (n *Node) IsLimitedAgent() bool { return false }
 func (n *Node) Listings() *pace.Gate { return nil }
 
+func (n *Node) KeyUsers(context.Context) api.TokenFiles { return api.TokenFiles{} }
+
 func (n *Node) EventStreams() *ledger.Ledger {
 	return ledger.New(share.Streams, share.Bound(share.Streams, schema.MaxMemory))
 }

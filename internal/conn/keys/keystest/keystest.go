@@ -44,6 +44,16 @@ func Load(t testing.TB, role keys.Role, list ...keys.Key) *keys.Credentials {
 	return c
 }
 
+// TokenFile writes a token file that the first key has signed, and that names no servers. It returns the files for [keys.Load].
+func TokenFile(t testing.TB, role, name string, expires time.Time, list ...keys.Key) (keys.Token, keys.Files) {
+	t.Helper()
+	token, text, err := keys.SignTokenFile(list, role, name, expires)
+	check(t, err)
+	path := filepath.Join(t.TempDir(), "client.toml")
+	check(t, os.WriteFile(path, []byte("token = '''\n"+string(text)+"'''\n"), 0o600))
+	return token, keys.Files{Cert: path, CertKey: path, CA: path}
+}
+
 // Site is a site's own certificate authority (CA).
 type Site struct {
 	cert *x509.Certificate

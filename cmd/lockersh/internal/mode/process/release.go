@@ -77,7 +77,9 @@ func (s *processCall) flushForProcess() error {
 // releaseForProcess carries out --release. It never releases a lock that the command line does not
 // name, or one that a parallel subshell uses.
 func releaseForProcess(s *processCall, p pidprobe.Process) (code int, err error) {
-	l, err := locker.New(s.Request)
+	o := s.Request
+	o.Request, o.Secret = requestID(p, o.Locks), secretOf(p) // after a revocation, a node lists only the holds that these prove
+	l, err := locker.New(o)
 	if err != nil {
 		return exitcode.Usage, exitcode.Misuse{Err: err}
 	}
