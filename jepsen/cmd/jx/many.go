@@ -41,6 +41,7 @@ var selection = []job{
 	{workload: "fenced", nemesis: []string{"pause"}},
 	{workload: "autounlock", nemesis: []string{"pauselead", "clientcut"}},
 	{workload: "faraway", nemesis: []string{"mute"}},
+	{workload: "tokens", nemesis: []string{"kill", "isolate"}},
 	{workload: "anyof", nemesis: []string{"restart", "loss", "reorder"}},
 	{workload: "timeout", nemesis: []string{"clockjump", "clockrate", "strobe", "killall"}},
 	{workload: "once", nemesis: []string{"kill", "isolate"}},

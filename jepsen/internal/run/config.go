@@ -67,7 +67,7 @@ func (c Config) Validate() error {
 	if !c.Far() && slices.ContainsFunc(c.Nemesis, nemesis.NeedsFar) {
 		return fmt.Errorf("%v needs a host without a node, but workload %s has none", c.Nemesis, c.Workload)
 	}
-	if c.Raw && (c.Workload == "fenced" || c.Workload == "once" || c.Workload == "pools" || w.Jobs) {
+	if c.Raw && (c.Workload == "fenced" || c.Workload == "once" || c.Workload == "pools" || c.Workload == "tokens" || w.Jobs) {
 		return fmt.Errorf("workload %s cannot run with --retries off, because its clients always retry", c.Workload)
 	}
 	switch {

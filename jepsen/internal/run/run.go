@@ -121,6 +121,9 @@ func (s *session) run(ctx context.Context) (in check.Input, err error) {
 		Rec: s.rec, Seed: s.Seed, Clients: s.Clients, Locks: s.Locks, Rate: s.Rate,
 		Guard: !s.NoGuard, Break: s.breaker, SetSlots: s.setSlots, SetPool: s.setPool, StopSlot: s.stopSlot, Raw: s.Raw, KeyFile: s.cluster.ClientKey,
 	}
+	if s.cluster.ClientKey != "" {
+		s.env.Tokens = &workload.Tokens{New: s.newTokenFile, Revoke: s.revokeToken}
+	}
 	if far := s.cluster.Far; far != nil {
 		s.env.Far, s.env.HostName = far.Host.Within, far.Host.IP
 	} else if s.env.HostName, err = os.Hostname(); err != nil {

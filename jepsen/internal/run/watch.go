@@ -2,6 +2,7 @@ package run
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"time"
@@ -99,6 +100,14 @@ func (s *session) breaker(ctx context.Context, node int, lock, by string) ([]str
 
 func (s *session) setPool(ctx context.Context, node int, lock string, count int, fair bool) error {
 	return s.cluster.Nodes[node].SetPool(ctx, lock, count, fair)
+}
+
+func (s *session) newTokenFile(ctx context.Context, node int, name string) (string, *tls.Config, error) {
+	return s.cluster.NewTokenFile(ctx, s.cluster.Nodes[node], name)
+}
+
+func (s *session) revokeToken(ctx context.Context, node int, id string) error {
+	return s.cluster.Nodes[node].RevokeToken(ctx, id)
 }
 
 func (s *session) setSlots(ctx context.Context, node int, lock string, count int) error {

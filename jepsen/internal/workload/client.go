@@ -29,6 +29,8 @@ type Client struct {
 	user    string
 	rng     *rand.Rand
 	firing  int // only in the workload "once"; see history.Op.Firing
+
+	file *tokenFile // only in the workload "tokens"
 }
 
 // newIdentity gives the client a new process number and user.
@@ -117,11 +119,11 @@ func (c *Client) acquire(o client.Options) (*Hold, error) {
 		done.Type, done.Error = history.Fail, history.Skipped
 		c.env.Rec.Add(done)
 		return nil, nil
-	case errors.Is(err, client.ErrRefused):
+	case errors.Is(err, client.ErrRefused) && o.TLS == nil:
 		done.Type, done.Error = history.Fail, err.Error()
 		c.env.Rec.Add(done)
 		return nil, nil
-	case errors.Is(err, client.ErrTimeout):
+	case errors.Is(err, client.ErrTimeout), errors.Is(err, client.ErrRefused): // a token file may be refused after its grant
 		// The client library must withdraw the request by itself. So do not abandon this user: the
 		// janitor would break a hold that the library has left behind.
 		done.Type, done.Error = history.Info, "gave up"

@@ -29,6 +29,7 @@ type Env struct {
 	Raw     bool    // clients speak the line protocol themselves and never retry
 	KeyFile string  // if set, package client uses TLS; clients of the line protocol never do
 	Break   Breaker
+	Tokens  *Tokens // nil if the nodes have no key
 
 	// SetSlots asks the node with the given index to store the count of a lock, or to clear it with 0.
 	SetSlots func(ctx context.Context, node int, lock string, count int) error

@@ -129,6 +129,13 @@ var All = []Workload{
 		},
 	},
 	{
+		Name: "tokens", About: "half of the clients have token files, which are revoked while they wait and hold",
+		// A node forgets what it knows of a file by its own clock.
+		TrueClocks: true,
+		Mix:        func(m *gen.Mix) { m.Locks, m.Read = 2*m.Locks, 0 },
+		Act:        useTokenFile,
+	},
+	{
 		Name: "fenced", About: "like set, but processes hold the lock; some are stopped for longer than their leases", Loses: true,
 		Mix: func(m *gen.Mix) { m.Locks, m.Try, m.Read = 1, 0, 0 },
 		Act: func(ctx context.Context, c *Client, a gen.Action) error {
