@@ -198,6 +198,11 @@ func TestGuidesMaintainReplaceAndRestoreServers(t *testing.T) {
 	d.expect(0, "", onHost("desk", "sh lockerd-cluster/client/install"))
 	d.typeIn(promptedBelow(t, "../docs/guides/permissions.md", "Tokens")...)
 	d.expect(1, "revoked", onHost("desk", "lockctl --token-file ann.token pause token-test"))
+	for _, task := range []string{"A person joins", "A CI runner", "A laptop is lost", "A person leaves"} {
+		d.typeIn(promptedBelow(t, "../docs/guides/access.md", task)...)
+	}
+	d.expect(0, "", onHost("desk", "LOCKERD_CLIENT_CONFIG=ci-web.toml lockersh --lock hello true"))
+	d.expect(69, "revoked", onHost("desk", "LOCKERD_CLIENT_CONFIG=ann.toml lockersh --lock hello true"))
 	jobRuns()
 
 	d.typeIn(promptedBelow(t, backupsPage, "Save a backup")...)
