@@ -3,6 +3,7 @@ package keep
 import (
 	"time"
 
+	"github.com/lockerd/lockerd/internal/holding/holder"
 	"github.com/lockerd/lockerd/internal/rules/fact"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -18,6 +19,20 @@ type restOfJob struct {
 // is the end of a pipeline, which the users of that result may need.
 const settleTime = time.Second
 
+// CommandResult returns what the calls of --once learn from a command that has ended and left work behind.
+// It is zero if they must wait for the end of the hold.
+func CommandResult(terms holder.Terms, status int, toldToStop bool) transport.Exit {
+	switch {
+	case status != 0 && !terms.Success.Has(status):
+		return transport.Exit{Known: true, Status: uint8(status)}
+	case toldToStop: // such a command may end with any status
+		return transport.Exit{Died: true}
+	case terms.Flushes: // the file server may yet refuse the writes
+		return transport.Exit{}
+	}
+	return transport.Exit{Known: true, Status: uint8(status), Success: true}
+}
+
 func (j Job) rest() restOfJob {
 	containers, terms := j.withOutside(j.AskRelay().Containers), j.terms.get()
 	names := ListNames(append(containers.Running, j.Processes.Running()...))
@@ -27,14 +42,8 @@ func (j Job) rest() restOfJob {
 	containersGoOn := len(containers.Running) > 0 && !terms.AnyEnd && !isLeftWork
 	goesOn := terms.WaitAll || containersGoOn
 	var exit transport.Exit
-	switch {
-	case !ended, !terms.RunsOnce:
-	case !succeeded:
-		exit = transport.Exit{Known: true, Status: uint8(status)}
-	case cutShort: // a command that was told to stop may end with any status
-		exit = transport.Exit{Died: true}
-	case !terms.Flushes: // otherwise the file server may yet refuse the writes
-		exit = transport.Exit{Known: true, Status: uint8(status), Success: true}
+	if ended && terms.RunsOnce {
+		exit = CommandResult(terms, status, cutShort)
 	}
 	switch {
 	case names == "":

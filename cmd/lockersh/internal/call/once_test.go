@@ -24,6 +24,7 @@ func TestOnceEndsWithZeroOnlyIfItsOwnWorkIsDone(t *testing.T) {
 		"try":             {`start; once --try -- sh export; once -n -- sh export; once -n -E 0 -- sh export; finish 3; once -n -- sh export`, `status 75\nstatus 1\nstatus 0\nlockersh: skipped: .*\nstatus 3`},
 		"other arguments": {`once -- sh backup a; once -- sh backup a; once -- sh backup b`, `ran\nstatus 0\nstatus 0\nlockersh: .*other arguments.* --job.*\nstatus 69`},
 		"left work":       {`leave() { once "sh export >/dev/null & exit $1" 2>&1; }; leave 0 >first; leave 0; A=$B; leave 3 >first; leave 3; finish 0`, `(lockersh: waiting: .*\n)?status 0\n(lockersh: waiting: .*\n)?lockersh: skipped: .*\nstatus 3`},
+		"stopped --exec":  {`stopped() { once --quiet --exec --hold 2 --grace 1m 'trap "" TERM; sh export & trap "exit 0" TERM; wait'; }; stopped >first & await test -e began; stopped 2>said; finish 0`, `status 76`},
 		"awaited work":    {`all() { once --quiet --wait-all "$@" 'sh export & exit 0'; }; all >first & await test -e began; all --timeout 4; finish 0`, `status 75`},
 		// The first waiter is still there when a later one has timed out.
 		"default timeout": {`printf '[lockersh]\ntimeout = "0.5s"\n' >site; start; export LOCKERD_CLIENT_CONFIG=$PWD/site; queue export

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockerd/lockerd/internal/holding/holder"
+	"github.com/lockerd/lockerd/internal/holding/keep"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/host/pidfd"
 	"github.com/lockerd/lockerd/internal/job"
@@ -21,8 +22,9 @@ import (
 const cutShortPause = 2 * time.Second
 
 // NoteCutShort returns the keep.Frontend.WatchWork of --exec and --stdio. It tells the cluster if the process of the
-// hold was killed, while other processes keep the lock. With anyEnd, it does so after an ordinary end too.
-func NoteCutShort(l *locker.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func(context.Context) {
+// hold was killed, while other processes keep the lock. With terms.WaitSession, it does so after an ordinary end too.
+func NoteCutShort(l *locker.Locker, pid int, exit *pidfd.Exit, terms holder.Terms) func(context.Context) {
+	loss := l.LossOfHold()
 	return func(ctx context.Context) {
 		ended := exit.Await(ctx)
 		if !ended {
@@ -33,11 +35,15 @@ func NoteCutShort(l *locker.Locker, pid int, exit *pidfd.Exit, anyEnd bool) func
 			kind := fact.KeptCutShort
 			if err == nil && WasKilled(exit) {
 				kind = fact.KeptKilled
-			} else if err != nil || !anyEnd {
+			} else if err != nil || !terms.WaitSession {
 				return
 			}
 			status, known := exit.Status(ExitPatience)
-			err = l.KeptAfter(ctx, transport.Exit{Known: known, Status: uint8(status)}, kind, fmt.Sprintf("processes that pid %d has left behind", pid))
+			var result transport.Exit
+			if known {
+				result = keep.CommandResult(terms, status, loss() != nil)
+			}
+			err = l.KeptAfter(ctx, result, kind, fmt.Sprintf("processes that pid %d has left behind", pid))
 			if !errors.Is(err, locker.ErrNoServer) {
 				return
 			}

@@ -222,6 +222,6 @@ func KeeperMain(socket string) int {
 	if w.Named {
 		front.Status = func() (int, bool) { return exit.Status(work.ExitPatience) }
 	}
-	front.WatchWork, front.Deliver = work.NoteCutShort(l, w.PID, exit, w.Terms.WaitSession), w.StartCourier
+	front.WatchWork, front.Deliver = work.NoteCutShort(l, w.PID, exit, w.Terms), w.StartCourier
 	return keep.RunKeeper(context.Background(), w.Terms, l, command, front).Status
 }
