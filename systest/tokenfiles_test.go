@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockerd/lockerd/client"
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 	"github.com/lockerd/lockerd/internal/conn/keys/keystest"
@@ -288,6 +289,16 @@ class One { public static void main(String[] a) throws Exception { Lockerd.acqui
 		d.expect(0, "run chmod 600", "chmod 640 bob.toml; ! "+bob+script)
 		d.expect(1, "", `chmod 600 bob.toml; `+bob+`LOCKERD_CLIENT_CONFIG="$(cat bob.toml)" `+script+" 2>&1 | grep BEGIN")
 	}
+}
+
+func TestGoLibraryWorksWithOneTokenFile(t *testing.T) {
+	d := newDesk(t)
+	d.createFile(d.start(farm.Options{Servers: 1}).Nodes[0], "bob", "")
+	t.Setenv("LOCKERD_CLIENT_CONFIG", d.path("bob.toml"))
+	l := must1(client.New(client.Options{Locks: []string{"go"}}))(t)
+	defer l.Close()
+	must(t, l.Lock(limited(t, grantTime)))
+	d.expect(0, "(?m)^go ", "lockctl locks --user bob")
 }
 
 func TestStatusAndRestoreNameTheTokenFilesThatTheyAffect(t *testing.T) {
