@@ -157,7 +157,8 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		lacksCRIU := strings.Contains(block, "--checkpoint") && (os.Getenv("LOCKERD_CRIU") == "" || os.Geteuid() != 0)
 		staysRed := strings.Contains(block, "unless-failed") // its purpose is not to run again; it has a test of its own
 		isWrapped := strings.HasPrefix(block, "    tmux ") || strings.HasPrefix(block, "    as-project ")
-		if !callsLockersh.MatchString(block) || isTranscript || isPlaybook || lacksCRIU || staysRed || isWrapped {
+		isGuest := strings.HasPrefix(block, `    echo "$LOCKER_TICKET" |`) // a line of another recipe's script
+		if !callsLockersh.MatchString(block) || isTranscript || isPlaybook || lacksCRIU || staysRed || isWrapped || isGuest {
 			continue
 		}
 		if strings.Contains(block, "--once") && tried > 0 { // each needs a schedule of its own; B asks for the first one
