@@ -111,6 +111,7 @@ type Hold struct {
 	QueueNumber schema.QueueNumber `json:"Ticket"`
 	Unsure      string             `json:",omitempty"` // see schema.Hold.Unsure
 	Anchors     bool               `json:",omitempty"` // see schema.Acquire.Anchors
+	File        File               `json:",omitzero"`  // see files.go
 
 	WantsExit bool `json:",omitempty"` // see schema.Hold.WantsExit
 
@@ -126,6 +127,7 @@ func HeldBy(p Place, holds []*schema.Hold, waits []*schema.Wait) []Hold {
 	for _, h := range holds {
 		if h.Autounlock && p.Has(h.Process) {
 			list = append(list, Hold{
+				File:    fileOf(h.Owner, h.Locks),
 				Process: h.Process, Fence: h.Fence, Unsure: h.Unsure(), Anchors: h.Details().Anchors, WantsExit: h.WantsExit(),
 				IsScript: h.Details().PublicID(), Subshells: subshellsOf(h.Owner), Locks: lockKeys(h.Locks),
 			})

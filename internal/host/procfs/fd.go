@@ -4,6 +4,7 @@ import (
 	"iter"
 	"os"
 	"strconv"
+	"strings"
 	"syscall"
 )
 
@@ -72,4 +73,15 @@ func (d Dir) FDOffset(fd int) (offset int64, ok bool) {
 func (d Dir) FDInode(fd int) string {
 	text, _ := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
 	return field(text, "ino")
+}
+
+// FDLocks returns a line like those of proc_locks(5) for each lock of a descriptor's open file.
+func (d Dir) FDLocks(fd int) (lines []string, err error) {
+	text, err := d.read("fdinfo/"+strconv.Itoa(fd), maxFile)
+	for line := range strings.Lines(text) {
+		if lock, isLock := strings.CutPrefix(line, "lock:"); isLock {
+			lines = append(lines, lock)
+		}
+	}
+	return lines, err
 }
