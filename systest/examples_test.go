@@ -24,7 +24,7 @@ func TestExamplesInDocsPrintWhatTheyShow(t *testing.T) {
 	f := start(t, farm.Options{})
 	defaults := filepath.Join(t.TempDir(), "client.toml") // the pages assume the defaults of lockctl init
 	must(t, os.WriteFile(defaults, []byte("[lockersh]\nfailover = \"5m\"\n"), 0o644))
-	for page, at := range map[string]*farm.Node{"../README": nil, "guides/getting-started": nil, "guides/jobs": f.Nodes[0], "guides/once": f.Nodes[0], "guides/results": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/scripts": f.Nodes[0], "reference/stdio": f.Nodes[0], "guides/recipes-schedules": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/barriers": f.Nodes[0], "guides/pools": f.Nodes[0], "guides/farm": f.Nodes[0]} {
+	for page, at := range map[string]*farm.Node{"../README": nil, "guides/getting-started": nil, "guides/jobs": f.Nodes[0], "guides/once": f.Nodes[0], "guides/results": f.Nodes[0], "reference/lockersh": f.Nodes[0], "guides/scripts": f.Nodes[0], "reference/flock": f.Nodes[0], "reference/stdio": f.Nodes[0], "guides/recipes-schedules": f.Nodes[0], "guides/guests": f.Nodes[0], "guides/barriers": f.Nodes[0], "guides/pools": f.Nodes[0], "guides/farm": f.Nodes[0]} {
 		t.Run(page, func(t *testing.T) {
 			f := f
 			if page == "guides/farm" { // its drain must not wait for the jobs of other pages

@@ -1,6 +1,7 @@
 package systest
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -26,15 +27,32 @@ import (
 
 // A flockLine is an entry of testdata/flock.txtar, which explains the format.
 type flockLine struct {
-	name, script    string
-	flock, lockersh string   // the status and the state of the lock, as in "1 held"
-	differing       []string // the further results that differ
-	reason          string   // empty if lockersh does the same as flock
-	needsRoot       bool
+	name, script string
+	flock        string                     // the status and the state of the lock, as in "1 held"
+	ours         map[string]flockDifference // by program; none if it does the same as flock
+	needsRoot    bool
 }
 
-var flockHeader = regexp.MustCompile(`^# flock: (\d+ (?:free|held))\n` +
-	`(?:# lockersh: (\d+ (?:free|held))((?: stdout)?(?: stderr)?(?: files)?): (.+)\n)?(# needs root\n)?[^#]`)
+type flockDifference struct {
+	end       string   // like flockLine.flock; "-" if the line is not for this program
+	differing []string // the further results that differ
+	reason    string
+}
+
+// flockRivals translate a script of flock.
+var flockRivals = map[string]func(string) string{
+	"dflock": func(script string) string { return strings.ReplaceAll(script, "flock ", "dflock ") },
+	"lockersh": func(script string) string {
+		return lockFileWord.ReplaceAllString(strings.ReplaceAll(script, "flock ", "lockersh "), "--lock $0")
+	},
+}
+
+var lockFileWord = regexp.MustCompile(`\$+LOCK\b`)
+
+var (
+	flockHeader     = regexp.MustCompile(`^# flock: (\d+ (?:free|held))\n((?:# \w+: .+\n)*)(# needs root\n)?[^#]`)
+	flockAcceptance = regexp.MustCompile(`^# (lockersh|dflock): (?:-|(\d+ (?:free|held))((?: stdout)?(?: stderr)?(?: files)?): (.+))\n$`)
+)
 
 func readFlockLines(t *testing.T) (lines []flockLine, tools []txtar.File) {
 	var prelude string
@@ -48,12 +66,16 @@ func readFlockLines(t *testing.T) (lines []flockLine, tools []txtar.File) {
 			tools = append(tools, file)
 		case m == nil:
 			t.Fatalf("%s: the comments at its top are invalid", file.Name)
-		case m[4] == "":
-			lines = append(lines, flockLine{file.Name, prelude + text, m[1], m[1], nil, "", m[5] != ""})
-		case m[1] == m[2] && m[3] == "":
-			t.Fatalf("%s has a reason, but no difference", file.Name)
 		default:
-			lines = append(lines, flockLine{file.Name, prelude + text, m[1], m[2], strings.Fields(m[3]), m[4], m[5] != ""})
+			line := flockLine{file.Name, prelude + text, m[1], map[string]flockDifference{}, m[3] != ""}
+			for comment := range strings.Lines(m[2]) {
+				d := flockAcceptance.FindStringSubmatch(comment)
+				if d == nil || d[2] == line.flock && d[3] == "" {
+					t.Fatalf("%s: %q is invalid, or names no difference", file.Name, comment)
+				}
+				line.ours[d[1]] = flockDifference{cmp.Or(d[2], "-"), strings.Fields(d[3]), d[4]}
+			}
+			lines = append(lines, line)
 		}
 	}
 	return lines, tools
@@ -61,27 +83,29 @@ func readFlockLines(t *testing.T) (lines []flockLine, tools []txtar.File) {
 
 func TestManualListsTheDifferencesFromFlock(t *testing.T) {
 	t.Parallel()
-	accepted := map[string]bool{}
 	lines, _ := readFlockLines(t)
-	for _, line := range lines {
-		if line.reason != "" {
-			accepted[line.reason] = true
+	for program := range flockRivals {
+		accepted := map[string]bool{}
+		for _, line := range lines {
+			if reason := line.ours[program].reason; reason != "" {
+				accepted[reason] = true
+			}
 		}
-	}
-	_, table, _ := strings.Cut(string(must1(os.ReadFile("../docs/reference/flock.md"))(t)), "| difference | under flock | under lockersh |\n|---|---|---|\n")
-	table, _, _ = strings.Cut(table, "\n\n")
-	var listed []string
-	for row := range strings.Lines(table) {
-		reason, _, _ := strings.Cut(strings.TrimPrefix(row, "| "), " | ")
-		listed = append(listed, reason)
-	}
-	slices.Sort(listed)
-	if want := slices.Sorted(maps.Keys(accepted)); !slices.Equal(listed, want) {
-		t.Errorf("the manual lists\n%s\n\nbut the lines accept\n%s", strings.Join(listed, "\n"), strings.Join(want, "\n"))
+		_, table, _ := strings.Cut(string(must1(os.ReadFile("../docs/reference/flock.md"))(t)), "| difference | under flock | under "+program+" |\n|---|---|---|\n")
+		table, _, _ = strings.Cut(table, "\n\n")
+		var listed []string
+		for row := range strings.Lines(table) {
+			reason, _, _ := strings.Cut(strings.TrimPrefix(row, "| "), " | ")
+			listed = append(listed, reason)
+		}
+		slices.Sort(listed)
+		if want := slices.Sorted(maps.Keys(accepted)); !slices.Equal(listed, want) {
+			t.Errorf("for %s, the manual lists\n%s\n\nbut the lines accept\n%s", program, strings.Join(listed, "\n"), strings.Join(want, "\n"))
+		}
 	}
 }
 
-func TestLockershDoesWhatFlockDoes(t *testing.T) {
+func TestOurProgramsDoWhatFlockDoes(t *testing.T) {
 	for _, name := range []string{"flock", "bash", "git", "ionice", "make", "node", "perl", "setsid", "su", "/usr/bin/python3"} {
 		testenv.NeedProgram(t, name)
 	}
@@ -108,12 +132,6 @@ func TestLockershDoesWhatFlockDoes(t *testing.T) {
 	all.Wait()
 }
 
-var lockFileWord = regexp.MustCompile(`\$+LOCK\b`)
-
-func forLockersh(script string) string {
-	return lockFileWord.ReplaceAllString(strings.ReplaceAll(script, "flock ", "lockersh "), "--lock $0")
-}
-
 func (l flockLine) compare(t *testing.T, env []string) {
 	if l.needsRoot {
 		testenv.NeedRoot(t, "su asks other users for a password")
@@ -122,17 +140,26 @@ func (l flockLine) compare(t *testing.T, env []string) {
 	if theirs["end"] != l.flock {
 		t.Fatalf("%s\nflock ends with %q; want %q\n%s", l.script, theirs["end"], l.flock, theirs["stderr"])
 	}
-	ours := observeLine(t, env, forLockersh, l.script, l.lockersh)
-	if ours["end"] != l.lockersh {
-		t.Errorf("lockersh ends with %q; want %q", ours["end"], l.lockersh)
-	}
-	for _, result := range []string{"stdout", "stderr", "files"} {
-		if mayDiffer := slices.Contains(l.differing, result); mayDiffer != (ours[result] != theirs[result]) {
-			t.Errorf("%s: want a difference: %v\n=== flock\n%s\n=== lockersh\n%s", result, mayDiffer, theirs[result], ours[result])
+	for program, translate := range flockRivals {
+		accepted := l.ours[program]
+		end := cmp.Or(accepted.end, l.flock)
+		if end == "-" {
+			continue
 		}
-	}
-	if t.Failed() {
-		t.Log(forLockersh(l.script))
+		t.Run(program, func(t *testing.T) {
+			ours := observeLine(t, env, translate, l.script, end)
+			if ours["end"] != end {
+				t.Errorf("it ends with %q; want %q", ours["end"], end)
+			}
+			for _, result := range []string{"stdout", "stderr", "files"} {
+				if mayDiffer := slices.Contains(accepted.differing, result); mayDiffer != (ours[result] != theirs[result]) {
+					t.Errorf("%s: want a difference: %v\n=== flock\n%s\n=== %s\n%s", result, mayDiffer, theirs[result], program, ours[result])
+				}
+			}
+			if t.Failed() {
+				t.Log(translate(l.script))
+			}
+		})
 	}
 }
 

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(programsEnv); dir != "" {
 		os.Exit(run(dir))
 	}
-	os.Exit(testenv.WithPrograms([]string{"lockerd", "lockersh", "lockersh-checkpoint", "lockersh-docker", "lockctl", "pidwatch", "pidstat", "cr_checkpoint", "cr_restart"}, run))
+	os.Exit(testenv.WithPrograms([]string{"dflock", "lockerd", "lockersh", "lockersh-checkpoint", "lockersh-docker", "lockctl", "pidwatch", "pidstat", "cr_checkpoint", "cr_restart"}, run))
 }
 
 // start runs a cluster until the test ends. If the test fails, it prints the end of each node's

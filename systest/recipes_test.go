@@ -282,7 +282,7 @@ func TestRecipeOpensTheGateOnlyForAllHosts(t *testing.T) {
 
 func TestScriptOfTheGuideHoldsItsLockOnlyForOneStep(t *testing.T) {
 	d := newResultsDesk(t)
-	script := commandsBelow(t, "../docs/guides/scripts.md", "Lock a part of a script")[0]
+	script := commandsBelow(t, "../docs/guides/scripts.md", "Lock a name for a running script")[0]
 	d.env = append(d.env, "SCRIPT="+script)
 	d.expect(0, "^free\nbusy\nfree\n$", `printf '#!/bin/sh\nlockersh --lock gpu --try --quiet echo free || echo busy\n' | tee prepare train >report
 		chmod +x prepare train report; sh -c "$SCRIPT"`)

@@ -19,6 +19,7 @@ type foreignWork struct {
 	mu        sync.Mutex
 	pipe      *WorkPipe
 	succeeded func() bool // nil before UseWorkPipe
+	isFlock   bool        // see UseFlock
 	applies   bool        // WorkEnded has seen the command's end, and End has not begun
 }
 
@@ -26,6 +27,12 @@ type foreignWork struct {
 // is known to have ended with status 0. Without this call, the command counts as failed.
 func (f *Foreign) UseWorkPipe(t *WorkPipe, succeeded func() bool) {
 	f.work.pipe, f.work.succeeded = t, succeeded
+}
+
+// UseFlock follows UseWorkPipe, and applies the rule of [Flock] for the work that the command leaves.
+func (f *Foreign) UseFlock(flock Flock) {
+	f.work.isFlock = true
+	f.work.pipe.Follow(flock.Locked)
 }
 
 // WorkEnded returns a channel that is closed when the command has ended, and so has the work that it has left
@@ -83,7 +90,7 @@ func (f *Foreign) free(left []jobtree.Child) jobtree.Freed {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	failed := w.succeeded == nil || !w.succeeded()
-	return jobtree.CommandEnd{Session: f.session, Failed: failed}.Free(left, w.pipe)
+	return jobtree.CommandEnd{Session: f.session, Failed: failed, ByDescriptor: w.isFlock}.Free(left, w.pipe)
 }
 
 // spareFreed hides the processes that keep no lock from all later searches. It judges only once, because the

@@ -19,3 +19,6 @@ func Mark(ids ...string) string {
 	}
 	return markName + "=" + id
 }
+
+// Unmarked returns an environment without the marks, for a process that is part of no job.
+func Unmarked(env []string) []string { return changeEnviron(env, []string{markName}) }

@@ -6,8 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/internal/holding/jobtree"
+	"github.com/lockerd/lockerd/internal/host/filelock"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 	"github.com/lockerd/lockerd/internal/host/reexec"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 )
 
 // A WorkPipe is a pipe whose write end a command inherits, as it would inherit the lock's file from flock(1). It tells
@@ -19,6 +21,15 @@ type WorkPipe struct {
 	reader int
 	number int    // the descriptor of the write end, in the last process that was seen with it
 	name   string // the pipe's name in /proc; empty before the first look
+
+	lock filelock.Lock // see Follow
+}
+
+// Follow lets the descriptors with a lock of this file stand for the work pipe. The zero value changes nothing.
+func (w *WorkPipe) Follow(file ident.LockedFile) {
+	if w != nil {
+		w.lock.File = file
+	}
 }
 
 // Detach is like the function [Detach]. The new process can judge the command's processes with [DetachedWorkPipe].
@@ -53,7 +64,11 @@ func (w *WorkPipe) MayHoldPipe(pid int) bool {
 	}
 	poll := []unix.PollFd{{Fd: int32(w.reader)}}
 	_, err := unix.Poll(poll, 0)
-	if err == nil && poll[0].Revents&unix.POLLHUP != 0 {
+	hasNoWriter := err == nil && poll[0].Revents&unix.POLLHUP != 0
+	switch {
+	case w.lock != (filelock.Lock{}):
+		return w.mayHoldLock(pid, hasNoWriter)
+	case hasNoWriter:
 		return false
 	}
 	if w.name == "" {
@@ -67,6 +82,34 @@ func (w *WorkPipe) MayHoldPipe(pid int) bool {
 		if w.mayBeOpenIn(descendant) {
 			return true
 		}
+	}
+	return false
+}
+
+// mayHoldLock goes by the work pipe for a process that hides its descriptors, as ssh-agent does.
+func (w *WorkPipe) mayHoldLock(root int, pipeHasNoWriter bool) bool {
+	mayHold := func(pid int) bool {
+		has, _ := w.lock.IsIn(pid)
+		if has || pipeHasNoWriter {
+			return has
+		}
+		return !showsDescriptors(pid) && !hasEnded(pid)
+	}
+	if mayHold(root) {
+		return true
+	}
+	for descendant := range procfs.Below(root) {
+		if mayHold(descendant) {
+			return true
+		}
+	}
+	return false
+}
+
+func showsDescriptors(pid int) bool {
+	files, _ := procfs.Of(pid).OpenFiles()
+	for range files {
+		return true
 	}
 	return false
 }

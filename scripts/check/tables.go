@@ -6,7 +6,7 @@ import "strings"
 var readEverything = []string{"internal/test/module", "scripts/check"}
 
 // portedPrograms repeats the list in scripts/vet-ports.
-var portedPrograms = []string{"cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cmd/uriexec"}
+var portedPrograms = []string{"cmd/dflock", "cmd/lockersh", "cmd/pidwatch", "cmd/pidstat", "cmd/uriexec"}
 
 // hiddenInputs lists each Go file that calls the go command, or goes up to ".." without saying where it
 // goes from there. The value has the programs and paths that it uses, beyond its package's imports and

@@ -17,6 +17,7 @@ add() { [ "$(stat -c %a "$1")" = 755 ] && ln "$1" "bin/$2" || install -m 755 "$1
 add "$1" lockerd
 add "${1%/*}/lockctl" lockctl
 add "${1%/*}/lockersh" lockersh
+[ ! -e "${1%/*}/dflock" ] || add "${1%/*}/dflock" dflock
 shift
 bin/lockctl init --dir folders "$@"`
 

@@ -5,7 +5,7 @@ set -e
 umask 022
 mount -t tmpfs -o mode=755 none /run
 mkdir /run/bin /run/hosts /run/lockerd
-cp "$PROGRAMS/lockerd" "$PROGRAMS/lockctl" "$PROGRAMS/lockersh" "$UNIT" /run/bin
+cp "$PROGRAMS/dflock" "$PROGRAMS/lockerd" "$PROGRAMS/lockctl" "$PROGRAMS/lockersh" "$UNIT" /run/bin
 cd /run/bin
 cat >ssh <<'END'
 #!/bin/sh

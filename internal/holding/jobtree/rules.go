@@ -29,6 +29,9 @@ type Terms struct {
 	Pause      bool
 
 	WaitSession bool
+	// ByDescriptor changes WaitSession to the rule of flock(1): after the command's own end, the work is exactly
+	// the processes that have the descriptor, whatever their session and the status.
+	ByDescriptor bool
 }
 
 // Rest has the values of job.Rest.

@@ -25,6 +25,8 @@ type CommandEnd struct {
 	Session int   // the job's
 	Failed  bool  // the command is not known to have ended with status 0
 	Daemons []int // the sessions that a census has found
+
+	ByDescriptor bool // see Terms
 }
 
 // Free returns the orphans that keep no lock. An orphan may fork and exit meanwhile, so the caller
@@ -45,6 +47,9 @@ func (e CommandEnd) Free(orphans []Child, view OrphanView) (free Freed) {
 		}
 	}
 	for _, c := range idle {
+		if e.ByDescriptor && c.PID == c.Session && working[c.Session] { // its pid would free the whole session
+			continue
+		}
 		free = append(free, c.PID)
 		// A living leader is freed by its own pid, or else it belongs to the work, as the shell of a running su does.
 		isOther := c.Session != e.Session && c.Session != c.PID && !working[c.Session]
@@ -63,7 +68,8 @@ func (e CommandEnd) isWork(c Child, isLed bool, view OrphanView) bool {
 	case c.Shepherd, c.Attached: // they only look like daemons
 		return true
 	case c.Session == e.Session:
-		return e.Failed || view.MayHoldPipe(c.PID)
+		return e.Failed && !e.ByDescriptor || view.MayHoldPipe(c.PID)
+	case e.ByDescriptor:
 	case !e.Failed, isLed, slices.Contains(e.Daemons, c.Session):
 		return false
 	}
@@ -84,7 +90,7 @@ func (s *step) awaitWork(anyLeft bool) {
 	if !s.WaitSession || s.WaitAll || s.CutShort() || s.doomed() || !anyLeft {
 		return
 	}
-	end := CommandEnd{Session: s.census.session, Failed: s.Status != 0, Daemons: s.Daemons}
+	end := CommandEnd{Session: s.census.session, Failed: s.Status != 0, Daemons: s.Daemons, ByDescriptor: s.ByDescriptor}
 	free := end.Free(slices.DeleteFunc(s.view.Adopted(), func(c Child) bool { return c.Idle }), s.view)
 	s.Awaited = slices.ContainsFunc(s.view.Children(), func(c Child) bool { return !c.Idle && !free.hasChild(c) })
 	w.since = cmp.Or(w.since, s.now)

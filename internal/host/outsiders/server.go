@@ -33,11 +33,16 @@ func LaunchServer(shell *exec.Cmd) (launched func(), err error) {
 	return launched, err
 }
 
-// IsServer reports whether a process is a server of [LaunchServer].
+// KeeperInput is like ServerInput for the keeper of dflock, which must outlive every process that has its descriptor. It
+// is a name for memfd_create(2).
+const KeeperInput = "input-of-dflock-keeper"
+
+// IsServer reports whether a process is a server of [LaunchServer], or a keeper of dflock.
 func IsServer(pid int) bool {
 	if int64(sessionOf(pid)) == jobSession.Load() { // saves the look at most processes of a job
 		return false
 	}
 	input, _ := os.Readlink(procfs.Of(pid).FDPath(0))
-	return filepath.Base(strings.TrimSuffix(input, " (deleted)")) == ServerInput
+	name := filepath.Base(strings.TrimSuffix(input, " (deleted)"))
+	return name == ServerInput || name == "memfd:"+KeeperInput
 }

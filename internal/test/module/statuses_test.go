@@ -43,7 +43,11 @@ var (
 
 // statusesInHelp reads the help texts in all packages that a program links.
 func statusesInHelp(t *testing.T, all tree, program string) (statuses []string) {
-	for _, file := range all.code(t, all.linked(t, []string{"cmd/" + program})...) {
+	dirs := all.linked(t, []string{"cmd/" + program})
+	if program == "dflock" { // it links the help of lockersh too
+		dirs = []string{"cmd/lockersh/dflock"}
+	}
+	for _, file := range all.code(t, dirs...) {
 		source := readText(t, file)
 		if !strings.Contains(source, "Exit status") {
 			continue // much faster than the pattern

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/exitcode"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/jobfiles"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/lockfile"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/nested"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
@@ -28,7 +29,8 @@ type Call struct {
 
 	Outcome   *Outcome
 	Files     jobfiles.Set
-	WaitBegan time.Time // Request.WaitLimit counts from here
+	File      *lockfile.File // nil except in dflock
+	WaitBegan time.Time      // Request.WaitLimit counts from here
 
 	CommonFence uint64        // see JobFence
 	Outer       []nested.Hold // the holds that this lockersh runs under
@@ -121,8 +123,11 @@ func (s *Call) Restores() bool { return s.Opt.Batch != nil && s.Opt.Batch.Dir !=
 // "" if the list of servers names another host. The hint would be dangerous there: if users switched
 // to --local during an outage of their cluster, each host would grant the lock separately.
 func (s *Call) localHint() string {
-	if !s.Opt.MayBeLocal {
+	switch {
+	case !s.Opt.MayBeLocal:
 		return ""
+	case s.File != nil:
+		return " (a lock for this host alone needs no server: see local in client.toml)"
 	}
 	return " (a lock for this host alone needs no server: see --local)"
 }

@@ -31,6 +31,7 @@ func (s *Call) End(code int, err error) int {
 	start, notStarted := errors.AsType[*job.StartError](err)
 	busy, isBusy := errors.AsType[exitcode.Busy](err)
 	meetsItsJob := errors.Is(busy.Err, locker.ErrRunning) && !s.Opt.Verbose && !outlet.IsUsableTerminal(syscall.Stderr)
+	isText := notStarted && errors.Is(err, syscall.ENOENT) && len(s.Command.Argv) == 1 && strings.Contains(start.Name, " ")
 	switch {
 	case errors.Is(err, locker.ErrSkipped):
 		if s.Opt.Verbose {
@@ -39,7 +40,9 @@ func (s *Call) End(code int, err error) int {
 		return 0
 	case err == nil, meetsItsJob, s.Opt.SilentIfBusy && isBusy, s.Opt.Quiet && (isBusy || errors.Is(err, exitcode.ErrInputEnded)):
 		return code
-	case notStarted && errors.Is(err, syscall.ENOENT) && len(s.Command.Argv) == 1 && strings.Contains(start.Name, " "):
+	case isText && s.File != nil:
+		err = fmt.Errorf("%w; to run this text with a shell, put -c before it", err)
+	case isText:
 		err = fmt.Errorf("%w; to run this text with a shell, leave out --", err)
 	case errors.Is(err, locker.ErrNoServer):
 		err = fmt.Errorf("%w%s", err, s.localHint())

@@ -222,3 +222,20 @@ func TestProgramNameSkipsLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestSolePathOfAProgramGetsNoShell(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("PATH", ".")
+	for word, getsShell := range map[string]bool{"./server": false, "server": true, "./a b": true, "./a*": true, "./$a": true, "./missing": true} {
+		if word != "./missing" {
+			err := os.WriteFile(word, nil, 0o700)
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		s, err := parseWords(word)
+		if err != nil || (len(s.Job().Argv) > 1) != getsShell {
+			t.Errorf("%s became %q (%v)", word, s.Job().Argv, err)
+		}
+	}
+}

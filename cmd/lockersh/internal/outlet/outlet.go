@@ -132,7 +132,25 @@ func (m message) write() {
 	}
 }
 
+// program replaces "lockersh" at the beginning of each message, unless it is empty.
+var program string
+
+// SetProgram names the program for all messages. Call it before any goroutine prints one.
+func SetProgram(name string) { program = name }
+
 func (o stream) Write(text []byte) (int, error) {
+	rest, isMessage := bytes.CutPrefix(text, []byte("lockersh:"))
+	if !isMessage || program == "" {
+		return o.write(text)
+	}
+	_, err := o.write(append([]byte(program+":"), rest...))
+	if err != nil {
+		return 0, err
+	}
+	return len(text), nil
+}
+
+func (o stream) write(text []byte) (int, error) {
 	if out := redirected.Load(); out != nil {
 		return (*out).Write(text)
 	}

@@ -68,7 +68,11 @@ func Hold(s *call.Call) (code int, err error) {
 		return code, err
 	}
 	s.ExpectNeighbours(l.Grant())
-	mount, f := s.Refresher().Prepare(context.Background(), l, signals, nil)
+	var mount string
+	f := s.LockFile(l, signals)
+	if f == nil {
+		mount, f = s.Refresher().Prepare(context.Background(), l, signals, nil)
+	}
 	if f != nil {
 		s.Outcome.GiveBack(l, f.RunStatus())
 		return f.Status, f.Err
@@ -116,6 +120,7 @@ func executeUnder(l *locker.Locker, s *call.Call, signals chan os.Signal, keeper
 		return 0, exitcode.Signalled(sig.(syscall.Signal))
 	default:
 	}
+	defer s.File.Lend()()
 	pipe.Lend(func() { err = job.Replace(s.Command.Argv, s.Environment(l, id, os.Getpid()), anchor.File) })
 	return job.StartCode(err), err
 }
@@ -158,7 +163,7 @@ func readKeeperPID(keeper *os.File) (int, error) {
 // end.
 func handOver(keeper *os.File, s *call.Call, l *locker.Locker, id string, anchor *os.File, hasPipe bool) error {
 	w := takeover.Describe(s, l, os.Getpid())
-	w.ID, w.Named, w.HasPipe = id, s.IsNamed(), hasPipe
+	w.ID, w.Named, w.HasPipe, w.Flock = id, s.IsNamed(), hasPipe, s.Command.Flock
 	if err := job.Send(keeper, w.Encode(), anchor); err != nil {
 		return fmt.Errorf("cannot hand the lock over to the keeper process: %w", err)
 	}
@@ -202,6 +207,9 @@ func KeeperMain(socket string) int {
 		status, known := exit.Status(work.ExitPatience)
 		return known && status == 0
 	})
+	if w.Flock != nil {
+		command.UseFlock(*w.Flock)
+	}
 	job.Acknowledge(fd)
 	l, err := w.Open().Adopt(context.Background())
 	if err != nil {
