@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,9 +26,10 @@ func (p *program) commandCommand() *cobra.Command {
 	var m command
 	c := &cobra.Command{
 		Use:   "command",
-		Short: "Measure lockersh with a command that does nothing, beside flock(1)",
-		Long: `lockersh and flock take turns to run true(1), each under a free lock. Both run it
-with /bin/sh -c. If flock is not installed, only lockersh is measured.
+		Short: "Measure lockersh and dflock with a command that does nothing, beside flock(1)",
+		Long: `lockersh, dflock and flock take turns to run true(1) with /bin/sh -c, each under a
+free lock. In the row "dflock FD", dflock locks a descriptor, and the run lasts until
+its keeper has ended. dflock must be beside lockersh. A missing program is left out.
 
 The cluster is set up as by lockctl init: it has a key, lockersh reaches an agent
 through its socket, and the job has a failover time.
@@ -50,8 +52,10 @@ func (m *command) validate() error {
 }
 
 type commandResult struct {
-	Lockersh *wrapper `json:"lockersh"`
-	Flock    *wrapper `json:"flock,omitempty"`
+	Lockersh   *wrapper `json:"lockersh"`
+	Dflock     *wrapper `json:"dflock,omitempty"`
+	Descriptor *wrapper `json:"dflock_descriptor,omitempty"`
+	Flock      *wrapper `json:"flock,omitempty"`
 }
 
 // wrapper is a program that runs a shell command under a lock, with its costs.
@@ -61,15 +65,13 @@ type wrapper struct {
 	Idle      *idleCost      `json:"idle,omitempty"`
 
 	name       string
+	file       string // if it is not empty, argv locks a descriptor of this file, and runs no command
 	argv, env  []string
 	took, used loadgen.Samples
 }
 
 func (r *commandResult) wrappers() []*wrapper {
-	if r.Flock == nil {
-		return []*wrapper{r.Lockersh}
-	}
-	return []*wrapper{r.Lockersh, r.Flock}
+	return slices.DeleteFunc([]*wrapper{r.Lockersh, r.Dflock, r.Descriptor, r.Flock}, func(w *wrapper) bool { return w == nil })
 }
 
 func (r *commandResult) table() [][]any {
@@ -108,6 +110,11 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	r := &commandResult{Lockersh: &wrapper{name: "lockersh", argv: []string{m.lockersh, "--lock", "bench"}, env: env}}
+	dflock, errNoDflock := exec.LookPath(filepath.Dir(m.lockersh) + "/dflock")
+	if errNoDflock == nil {
+		r.Dflock = &wrapper{name: "dflock", argv: []string{dflock, filepath.Join(dir, "dflock"), "/bin/sh", "-c"}, env: env}
+		r.Descriptor = &wrapper{name: "dflock FD", argv: []string{dflock, "3"}, env: env, file: filepath.Join(dir, "descriptor")}
+	}
 	flock, errNoFlock := exec.LookPath("flock")
 	if errNoFlock == nil {
 		r.Flock = &wrapper{name: "flock", argv: []string{flock, filepath.Join(dir, "flock"), "/bin/sh", "-c"}, env: env} // flock -c would use $SHELL
@@ -132,7 +139,11 @@ func (m *command) run(ctx context.Context, p *program) (_ result, err error) {
 }
 
 func (w *wrapper) command(ctx context.Context, script string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, w.argv[0], w.argv[1:]...)
+	argv := w.argv
+	if w.file != "" {
+		argv = []string{"/bin/sh", "-c"}
+	}
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Args, cmd.Env = append(cmd.Args, script), w.env
 	return cmd
 }
@@ -141,11 +152,17 @@ func (w *wrapper) command(ctx context.Context, script string) *exec.Cmd {
 func (w *wrapper) runOnce(ctx context.Context) error {
 	cmd := w.command(ctx, "true")
 	began := time.Now()
+	lock, err := w.lockDescriptor(ctx)
+	if err != nil {
+		return err
+	}
 	out, err := cmd.CombinedOutput()
+	beside, errLock := lock.close()
+	err = errors.Join(err, errLock)
 	if err != nil {
 		return fmt.Errorf("run %s: %w: %s", w.argv[0], err, out)
 	}
 	w.took = append(w.took, time.Since(began))
-	w.used = append(w.used, cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
+	w.used = append(w.used, beside+cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
 	return nil
 }

@@ -29,6 +29,14 @@ type idleCost struct {
 
 // idle runs a job that waits for its input, and measures the other processes for a time.
 func (w *wrapper) idle(ctx context.Context, span time.Duration) (_ *idleCost, err error) {
+	lock, err := w.lockDescriptor(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		_, failed := lock.close()
+		err = errors.Join(err, failed)
+	}()
 	cmd := w.command(ctx, "echo $$; read line; true")
 	var complaints strings.Builder
 	cmd.Stderr, cmd.SysProcAttr = &complaints, &syscall.SysProcAttr{Setsid: true}
@@ -57,7 +65,7 @@ func (w *wrapper) idle(ctx context.Context, span time.Duration) (_ *idleCost, er
 	for i, wait := range []time.Duration{min(settleTime, span), span} {
 		err = ctxtime.Sleep(ctx, wait)
 		if err == nil {
-			sums[i], err = usedBeside(cmd, job)
+			sums[i], err = usedBeside(cmd, job, lock.keeper)
 		}
 		if err != nil {
 			return nil, err
@@ -69,14 +77,14 @@ func (w *wrapper) idle(ctx context.Context, span time.Duration) (_ *idleCost, er
 	return &cost, nil
 }
 
-// usedBeside sums up the session and the descendants of cmd, without the job. Processor and WakeUps are
+// usedBeside sums up the session and the descendants of cmd, and any keeper, without the job. Processor and WakeUps are
 // totals since their start.
-func usedBeside(cmd *exec.Cmd, job int32) (sum idleCost, err error) {
+func usedBeside(cmd *exec.Cmd, job int32, keeper int) (sum idleCost, err error) {
 	table, err := procfs.Table()
 	if err != nil {
 		return sum, err
 	}
-	below := make(map[int32]bool)
+	below := map[int32]bool{int32(keeper): true}
 	for _, p := range procfs.Descendants(table, cmd.Process.Pid) {
 		below[p.PID] = true
 	}

@@ -21,11 +21,11 @@ import (
 	"github.com/lockerd/lockerd/systest/farm"
 )
 
-// bin is a directory with the programs lockbench, lockerd and lockersh.
+// bin is a directory with the programs dflock, lockbench, lockerd and lockersh.
 var bin string
 
 func TestMain(m *testing.M) {
-	os.Exit(testenv.WithPrograms([]string{"lockbench", "lockerd", "lockersh"}, func(dir string) int {
+	os.Exit(testenv.WithPrograms([]string{"dflock", "lockbench", "lockerd", "lockersh"}, func(dir string) int {
 		bin = dir
 		return testenv.Isolated(m).Run()
 	}))
@@ -159,7 +159,7 @@ func TestEachMeasurementRuns(t *testing.T) {
 			"queues.waiting", "snapshot.peak_resident_bytes", "restart.entries_per_second", "election.waiting",
 		}},
 		{"memory --holds 500", []string{"peak_resident_bytes", "processor_seconds"}},
-		{"command --runs 2 --idle 0.1s", []string{"lockersh.p50_ms", "lockersh.processor_ms", "lockersh.idle.threads", "lockersh.idle.private_bytes"}},
+		{"command --runs 2 --idle 0.1s", []string{"lockersh.p50_ms", "lockersh.processor_ms", "lockersh.idle.threads", "lockersh.idle.private_bytes", "dflock.processor_ms", "dflock_descriptor.processor_ms", "dflock_descriptor.idle.threads"}},
 	} {
 		t.Run(c.args, func(t *testing.T) {
 			code, out, errs := lockbench(t, append(strings.Fields(c.args), "--json")...)

@@ -1,4 +1,4 @@
-// Command lockerd-copy copies lockersh and pidwatch from the container image into a directory. A pod
+// Command lockerd-copy copies lockersh, dflock and pidwatch from the container image into a directory. A pod
 // runs it as an init container, because the image has no cp.
 package main
 
@@ -13,7 +13,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/atomicfile"
 )
 
-const usage = "usage: lockerd-copy DIRECTORY, which copies lockersh and pidwatch there"
+const usage = "usage: lockerd-copy DIRECTORY, which copies lockersh, dflock and pidwatch there"
 
 // The exit statuses are those of sysexits(3).
 const (
@@ -45,7 +45,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 
 // copyClients replaces earlier copies, even if they run: an init container can run again.
 func copyClients(from, to string) error {
-	for _, name := range []string{"lockersh", "pidwatch"} {
+	for _, name := range []string{"lockersh", "dflock", "pidwatch"} {
 		program, err := os.ReadFile(filepath.Join(from, name))
 		if err != nil {
 			return fmt.Errorf("%w; run this program in the image of lockerd", err)

@@ -11,7 +11,7 @@ import (
 func TestCopiesCanBeRunByAllUsersAndReplaced(t *testing.T) {
 	image, volume := t.TempDir(), t.TempDir()
 	for _, version := range []string{"old", "new"} {
-		for _, name := range []string{"lockersh", "pidwatch"} {
+		for _, name := range []string{"lockersh", "dflock", "pidwatch"} {
 			err := os.WriteFile(filepath.Join(image, name), []byte(version+name), 0o700)
 			if err != nil {
 				t.Fatal(err)
@@ -22,7 +22,7 @@ func TestCopiesCanBeRunByAllUsersAndReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range []string{"lockersh", "pidwatch"} {
+	for _, name := range []string{"lockersh", "dflock", "pidwatch"} {
 		text, _ := os.ReadFile(filepath.Join(volume, name))
 		info, err := os.Stat(filepath.Join(volume, name))
 		if err != nil || info.Mode() != 0o755 || string(text) != "new"+name {
