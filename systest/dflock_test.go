@@ -199,3 +199,11 @@ func TestRuleEndsTheScriptOfADescriptorBeforeItsLockMoves(t *testing.T) {
 	must(t, f.Nodes[1].Cut())
 	on(f.Nodes[0]).run(`dflock /run/moves cat $1/moves; dflock -n /run/stays true; echo $?; ls $1`, dir).want(0, "stopped\n(dflock: .* silent .*\n)?1\nmoves\nnode.toml\n")
 }
+
+func TestSecondLockOfAScriptPassesADrain(t *testing.T) {
+	t.Parallel()
+	f := start(t, farm.Options{})
+	awaitLatestFormat(t, f)
+	newUser(t, f).start(f.Nodes[0], `exec 8>a 9>b; dflock 8; lockctl drain "$(hostname)" >/dev/null 2>&1
+		dflock -n 9; echo $?; dflock -n c echo step; dflock -n d echo new 8>&- 9>&-; echo $?`).want(0, "0\nstep\n1\n")
+}

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # dflock with its lock file on NFS, where the kernel's lock is one of the file server.
 
-is_free() { as "$1" "$2" dflock -n lock true; }
-why_says() { on s1 lockctl why "$1" | grep -q "$2"; }
+dflock_finds_free() { as "$1" "$2" dflock -n lock true; }
 
 # Both forms take turns on two hosts, and one keeper is killed.
 count_with_dflock() {
@@ -26,7 +25,7 @@ END
 	done
 	echo "version $1, count after 8 increments: $(<"/export/dflock$1/count")"
 	[ "$(<"/export/dflock$1/count")" = 8 ] || wrong "an increment is lost"
-	within 30 is_free w2 "$dir" || wrong "the lock stays held"
+	within 30 dflock_finds_free w2 "$dir" || wrong "the lock stays held"
 }
 
 step_dflock() {
@@ -39,7 +38,7 @@ step_dflock() {
 		job "holder$version" w1 "$dir" dflock lock sh -c ": >/common/home/held$version; until [ -e /common/home/go$version ]; do sleep 1; done"
 		within 100 test -e "home/held$version" || abort "the holder has not started: $(<"holder$version.out")"
 		sleep 10 # lockersh looks for open files every few seconds
-		why_says "$dir/lock" 'fails over' || wrong "the lock file pins its job: $(on s1 lockctl why "$dir/lock")"
+		[[ $(on s1 lockctl why "$dir/lock") == *'the lock fails over if'* ]] || wrong "the lock file pins its job: $(on s1 lockctl why "$dir/lock")"
 		! as w2 "$dir" flock -n lock true || wrong "flock on another host has got the lock"
 		: >"home/go$version"
 		succeeds "holder$version"
@@ -47,7 +46,7 @@ step_dflock() {
 		as w1 "$dir" sh -c 'for _ in 1 2 3; do (dflock -n 9) 9>>lock || exit; (dflock -sn 9) 9<lock || exit; done; dflock -n lock true' ||
 			wrong "a call has found the lock of the one before it"
 		as w1 "$dir" sh -c 'exec 9<>lock; dflock -s 9 && dflock -x 9 && dflock -s 9 && dflock -u 9' || wrong "the mode does not change"
-		within 30 is_free w2 "$dir" || wrong "the lock stays held after -u"
+		within 30 dflock_finds_free w2 "$dir" || wrong "the lock stays held after -u"
 		as w1 "$dir" sh -c 'printf "#!/bin/sh\n" >self; chmod +x self; dflock -n ./self ./self' || wrong "a script cannot lock itself"
 	done
 }

@@ -42,8 +42,31 @@ func ForFile(f *lockfile.File, terminal bool) (s *Call, code int, err error) {
 	if !f.Line.Close {
 		s.Command.Flock.Descriptor = f.FD
 	}
+	s.Request.Within = s.enclosingFence()
 	s.Begin()
 	return s, 0, nil
+}
+
+// enclosingFence returns the hold of lockfile.File.Enclosing, or 0. As a step of that hold, the call passes a drain,
+// which would otherwise wait for a script that waits for the drain.
+func (s *Call) enclosingFence() uint64 {
+	if s.File.Enclosing == 0 {
+		return 0
+	}
+	l, err := locker.New(s.Request)
+	if err != nil {
+		return 0 // the request reports it
+	}
+	defer l.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), query.ExplainTime)
+	defer cancel()
+	table, _ := l.HostTable(ctx) // likewise
+	for _, h := range table.Holds {
+		if IsOfThisHost(h) && int(h.PID) == s.File.Enclosing {
+			return h.Fence
+		}
+	}
+	return 0
 }
 
 // LockFile takes the kernel's lock after the grant of l. It does nothing in lockersh.

@@ -14,6 +14,7 @@ import (
 	"github.com/lockerd/lockerd/internal/host/filelock"
 	"github.com/lockerd/lockerd/internal/host/netfs"
 	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/reexec"
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -31,6 +32,8 @@ type File struct {
 	Line  *options.FlockLine
 	FD    int
 	Began time.Time // the time of -w counts from here
+	// Enclosing is the keeper of another lock that the caller has on a descriptor, or 0.
+	Enclosing int
 
 	path  string // "" for the caller's descriptor
 	probe func() int
@@ -67,6 +70,20 @@ func Open(line *options.FlockLine, began time.Time) (f *File, status int, err er
 		status = StatusCannotOpen
 	}
 	return nil, status, fmt.Errorf("cannot open the lock file %s: %w", transport.Printable(line.Path), err)
+}
+
+// FindEnclosing sets Enclosing. A keeper is no ancestor of the script's later calls, so the node cannot find it.
+func (f *File) FindEnclosing() {
+	for _, fd := range reexec.Inherited() {
+		if fd == f.FD || fd == unix.Stdout || fd == unix.Stderr {
+			continue
+		}
+		entries, _ := filelock.Of(procfs.Self, fd)
+		if len(entries) > 0 && procfs.Of(entries[0].Taker).Argv0() == procfs.DescriptorKeeperName {
+			f.Enclosing = entries[0].Taker
+			return
+		}
+	}
 }
 
 func open(path string, flags int) (int, error) {

@@ -60,7 +60,7 @@ func findFormer(ctx context.Context, s *call.Call, lock filelock.Lock) (*formerH
 		file := ident.LockedFileOf(h.Owner)
 		isOfFile := call.IsOfThisHost(h) && filelock.Lock{File: file}.Matches(filelock.Entry{Lock: lock})
 		switch {
-		case h.Ending != nil || !slices.Contains(h.Locks, s.Request.Locks[0]):
+		case h.Ending != nil, h.ReturnIn != 0, !slices.Contains(h.Locks, s.Request.Locks[0]):
 		case isOfFile && int(h.PID) == lock.Taker:
 			return &formerHold{HoldInfo: h, isCertain: true}, nil
 		case isOfFile && lock.Taker == 0 && call.HasLostKeeper(h): // the kernel no longer shows the pid
