@@ -86,7 +86,8 @@ func (p *webPort) revoke(w http.ResponseWriter, r *http.Request) {
 // So it ends every kind of stream, and every wait. Doubt ends none.
 func (p *webPort) whileValid(r *http.Request) (_ *http.Request, stop func()) {
 	token, _ := bearerToken(r)
-	if !keys.IsSecret(token) && !mayLapse(r) {
+	_, notOurs := keys.ParseToken(token) // it may be for a proxy
+	if notOurs != nil && !mayLapse(r) {
 		return r, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(r.Context())
