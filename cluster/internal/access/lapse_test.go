@@ -118,6 +118,9 @@ func TestClientKeyIsRefusedAndListedOnlyFromOtherHosts(t *testing.T) {
 		if (why != "") != c.refused || (CallerOf(conn).Role == "none") != c.refused || a.MayConnect(who, "") != nil {
 			t.Errorf("%+v: got %v, with the lapse %q", c, who, why)
 		}
+		if rest, _ := a.WithAccess(t.Context(), CallerOf(conn), "test"); (rest.User == "") != c.refused {
+			t.Errorf("%+v: the HTTP port takes the caller for %v", c, rest)
+		}
 		if c.refused && IsDenied(a.RefuseLapsed(who, "test", why)) {
 			t.Error("the refusal is final, so a job would fail while its agent restarts")
 		}
