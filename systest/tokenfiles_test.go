@@ -132,11 +132,14 @@ func (b bearer) tryVerbs(n *farm.Node, role, state, cause, fence string) {
 	}
 	if cause != "" && role != "reader" {
 		guess := "user h_1_ann\nlocks held\nrequest " + strings.Repeat("3", 32) + "\n"
-		for _, request := range []string{"holders 1\nWHY", "on_host localhost\nHOLDS", fence + "UNLOCK", fence + "RENEW", "UNLOCK"} {
+		for _, request := range []string{"holders 1\nWHY", "on_host localhost\nHOLDS", fence + "WHY", fence + "UNLOCK", fence + "RENEW", "UNLOCK"} {
 			got := b.say(n, guess+request)
 			if strings.Contains(got, "h_1_ann") || request != "UNLOCK" && !strings.Contains(got, cause) {
 				b.t.Errorf("%q with a wrong id: got %q, want a refusal, and nothing about the holder", request, got)
 			}
+		}
+		if got := b.say(n, guess+"fence 999999\nWHY"); strings.Contains(got, "h_1_ann") || !strings.Contains(got, `"holds":0`) {
+			b.t.Errorf("WHY for an ended hold: got %q, want an answer without the holder", got)
 		}
 	}
 	for v := transport.VerbLock; v <= transport.VerbFail; v++ {
@@ -261,6 +264,18 @@ func TestRevocationEndsWaitersAndStreamsButNoJob(t *testing.T) {
 	if strings.Contains(n.Log(), "PRIVATE") {
 		t.Error("the node's log has a private key")
 	}
+}
+
+func TestScriptLearnsTheFateOfItsHoldAfterARevocation(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	bob := d.createFile(d.start(farm.Options{Servers: 1}).Nodes[0], "bob", "")
+	d.expect(0, "", bob+`sh -c 'trap "touch told; exit" USR1; lockersh --lock script --for $$ --on-lost USR1 && touch runs; while [ -e bob.toml ]; do sleep 0.1; done' >script.out 2>&1 &`)
+	d.eventually("^runs\n$", "ls runs || cat script.out")
+	d.expect(0, "", "lockctl token revoke --name bob")
+	d.eventually("is revoked", bob+"lockersh --lock other true 2>&1 || :")
+	d.expect(0, "", "lockctl break script >break.out 2>&1 &")
+	d.eventually("^told\n$", "ls told || cat *.out")
 }
 
 func TestEachLibraryWorksWithOneTokenFile(t *testing.T) {

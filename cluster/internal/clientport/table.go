@@ -89,6 +89,9 @@ func (s *session) why(q *transport.Request) bool {
 	if err != nil {
 		return s.refuse(fault(err))
 	}
+	if s.lapsed {
+		why = s.ownPart(why, q.Fence)
+	}
 	if !s.caller(q).IsAdmin() {
 		view.HideArguments(why)
 	}

@@ -147,6 +147,9 @@ func (l *Locker) Why(ctx context.Context, lock string) (why api.Why, err error) 
 	}
 	q := l.newRequest(transport.VerbWhy)
 	q.Locks = []string{lock}
+	if l.opts.Follows != 0 {
+		q.Fence, q.ID = l.opts.Follows, l.opts.Request
+	}
 	err = l.tryServers(ctx, l.retries(), dial, func(c *conn) error {
 		defer c.close()
 		if err := c.requireNode(ctx); err != nil {
