@@ -19,6 +19,7 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
 	"github.com/lockerd/lockerd/fsm/schema"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/test/testenv"
 	"github.com/lockerd/lockerd/pidprobe"
 	"github.com/lockerd/lockerd/transport"
@@ -195,6 +196,25 @@ func TestAChildKeepsItsParentsLock(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A waiter reports the killed keeper of a descriptor to a restarted node, whose watch has not read the table yet.
+func TestNoReportEndsTheHoldOfALockedFile(t *testing.T) {
+	testenv.Slow(t)
+	n := newFarm(t, 1).nodes[0]
+	keeper, p := sleeper(t)
+	p.Host = n.self.host
+	owner := "host" + ident.LockedFile{Inode: 1}.Mark() + "_7_ann"
+	fence := n.mustAcquire(t, schema.Acquire{Owner: owner, Locks: []string{"/a"}, Process: p, Autounlock: true}, func(schema.Event) {}).Fence
+	must(t, waitUntil("the watch knows the hold", func() bool { return n.isAnchored(fence) }))
+	n.liveness.Adopt(nil, []schema.Fence{fence}, nil)
+	must(t, keeper.Process.Kill())
+	_ = keeper.Wait()
+	must(t, n.Dead(t.Context(), p))
+	st, err := n.Status(t.Context(), owner, []string{"/a"})
+	if err != nil || st.Fence != fence {
+		t.Errorf("got %+v, %v; want that the hold stays", st, err)
 	}
 }
 

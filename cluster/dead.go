@@ -47,8 +47,9 @@ func (n *Node) Dead(ctx context.Context, p schema.Process) error {
 	err := n.server.View(ctx, func(m *fsm.View) {
 		holds, waits := m.ByProcess(p.Host, p.PID)
 		for _, h := range holds {
-			if watched && liveness.AwaitsSync(h) {
-				continue // the watch reports it after the sync
+			hasFile := ident.LockedFileOf(h.Owner) != ident.LockedFile{}
+			if watched && (hasFile || liveness.AwaitsSync(h)) {
+				continue // the watch reports it after the end of the file's lock, or after the sync
 			}
 			list = append(list, liveness.Hold{Process: h.Process, Fence: h.Fence})
 		}
