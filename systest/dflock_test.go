@@ -171,6 +171,17 @@ func TestHoldOfADescriptorIsItsOwn(t *testing.T) {
 			`exec 9<f; dflock 9; dflock 8 8<f 9<&- & await 'lockersh --locklist --json | grep -A9 "$PWD/f" | grep -q ticket'
 			kill -KILL $!; exec 9<&-; await '[ $(holds) = 0 ]'`, "",
 		},
+		"a signal that the script ignores ends no wait": {
+			`exec 9<f; dflock 9; trap '' TERM; dflock 8 8<f 9<&- & await 'lockersh --locklist --json | grep -A9 "$PWD/f" | grep -q ticket'
+			kill -QUIT $!; kill -TERM $!; exec 9<&-; wait $!; echo $?`, "0\n",
+		},
+		"any other signal does": {
+			`exec 9<f; dflock 9; dflock 8 8<f 9<&- & await 'lockersh --locklist --json | grep -A9 "$PWD/f" | grep -q ticket'
+			{ kill -ALRM $!; exec 9<&-; wait $!; } 2>/dev/null; echo $?`, "142\n",
+		},
+		"a file without a probe is free at once": {
+			`mkfifo pipe; for _ in 1 2 3; do (dflock -n 9 && sleep 0.35) 9<>pipe; echo $?; done`, "0\n0\n0\n",
+		},
 		"a killed job around it leaves no work": {
 			`exec 9<f; lockersh --lock "outer$$" -- sh -c 'dflock 9; kill -KILL $$'; lockersh --lock "outer$$" -w 60 echo free; holds`, "free\n1\n",
 		},

@@ -143,7 +143,17 @@ func (f *File) openProbe() int {
 }
 
 // IsFree reports whether the kernel would grant the line's request now. In doubt, it returns false.
-func (f *File) IsFree() bool { return f.Probe() >= 0 && f.Line.Test(f.Probe()) == nil }
+func (f *File) IsFree() bool {
+	if f.Probe() >= 0 {
+		return f.Line.Test(f.Probe()) == nil
+	}
+	file, err := filelock.Identify(f.FD, f.Line.Fcntl) // a device, a pipe, or a file that we may not read
+	if err != nil {
+		return false
+	}
+	hasNoLock, _ := filelock.Lock{File: file}.HasEnded()
+	return hasNoLock
+}
 
 // Deadline returns the end of the line's wait, if it has one.
 func (f *File) Deadline() (end time.Time, isLimited bool) {
