@@ -118,6 +118,11 @@ func dflockShell(t *testing.T, env ...string) shell {
 	return shell{t: t, dir: t.TempDir(), limit: 2 * time.Minute, env: append(env, "PATH="+filepath.Dir(lockersh)+":"+os.Getenv("PATH"))}
 }
 
+// awaitKeepers keeps a keeper from outliving its test: without a server, it would retry its release for an hour.
+func awaitKeepers(t *testing.T, node *farm.Node) {
+	dflockShell(t, "IPCLOCKER_HOST="+node.Client(), testenv.NoConfig).until(dflockPace, "lockersh --locklist | wc -l", "^0\n$")
+}
+
 func TestNoScriptOfDflockRunsWithoutItsLockInAnOutage(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{})
@@ -137,6 +142,7 @@ func TestNoScriptOfDflockRunsWithoutItsLockInAnOutage(t *testing.T) {
 	waiter.shows("waiting for the cluster")
 	must(t, node.Start())
 	waiter.want(0, "dflock: waiting for the cluster.*\n/.*/a .*\n")
+	awaitKeepers(t, node)
 }
 
 func TestDflockTakesTheLocalServerFromClientToml(t *testing.T) {
@@ -191,6 +197,7 @@ func TestHoldOfADescriptorIsItsOwn(t *testing.T) {
 			dflockShell(t, env...).run(prelude+c.script).want(0, c.output)
 		})
 	}
+	awaitKeepers(t, f.Nodes[0])
 }
 
 func TestRuleEndsTheScriptOfADescriptorBeforeItsLockMoves(t *testing.T) {
@@ -217,4 +224,5 @@ func TestSecondLockOfAScriptPassesADrain(t *testing.T) {
 	awaitLatestFormat(t, f)
 	newUser(t, f).start(f.Nodes[0], `exec 8>a 9>b; dflock 8; lockctl drain "$(hostname)" >/dev/null 2>&1
 		dflock -n 9; echo $?; dflock -n c echo step; dflock -n d echo new 8>&- 9>&-; echo $?`).want(0, "0\nstep\n1\n")
+	awaitKeepers(t, f.Nodes[0])
 }
