@@ -59,16 +59,22 @@ func (h *modelHost) ask(p *modelProcess, isScript bool, takers ...ID) *Claim {
 	return c
 }
 
-func (h *modelHost) look() {
-	s := &Snapshot{processes: map[int32]procfs.Stat{}, parents: map[int32]parentKind{1: reapingParent}}
+func (h *modelHost) snapshot() *Snapshot {
+	s := &Snapshot{processes: map[int32]procfs.Stat{}, parentOf: map[int32]parentKind{}}
 	for _, p := range h.all[1:] {
-		if p.lives {
-			s.processes[p.PID] = p.Stat
-			p.isKnown, p.isSeen = p.isKnown || !p.isSeen && p.Parent != 1, true
+		if !p.lives {
+			continue
 		}
+		s.processes[p.PID] = p.Stat
+		if p.Parent == 1 {
+			s.parentOf[p.PID] = reapingParent
+		}
+		p.isKnown, p.isSeen = p.isKnown || !p.isSeen && p.Parent != 1, true
 	}
-	h.picture.Update(s, h.claims)
+	return s
 }
+
+func (h *modelHost) look() { h.picture.Update(h.snapshot(), h.claims) }
 
 func (h *modelHost) keepers(c *Claim) (pids []int32) {
 	for p := range h.picture.Keepers(c) {
@@ -195,12 +201,29 @@ func TestWhichProcessesKeepAClaim(t *testing.T) {
 	}
 }
 
+func TestDescendantThatAsksDuringALookKeepsTheOuterClaim(t *testing.T) {
+	h := newModelHost()
+	outer := h.fork(h.all[1])
+	claim, early := h.ask(outer, true), h.snapshot()
+	between := h.fork(outer)
+	inner := h.fork(between)
+	h.ask(inner, false)
+	h.picture.Update(early, h.claims)
+	h.look()
+	h.exit(between)
+	h.exit(outer)
+	h.look()
+	if got := h.keepers(claim); !slices.Equal(got, []int32{inner.PID}) {
+		t.Errorf("the claim is kept by %v, want %d", got, inner.PID)
+	}
+}
+
 // BenchmarkUpdate measures one update and the first keeper of each claim, for holders that have ended. The cost must grow with the sum of the sizes.
 func BenchmarkUpdate(b *testing.B) {
 	for _, size := range []struct{ holders, holds, children int }{{1, 1, 300}, {1, 5000, 1}, {1, 5000, 300}, {1, 5000, 5000}, {2500, 1, 1}} {
 		b.Run(fmt.Sprintf("holders=%d/holds=%d/children=%d", size.holders, size.holds, size.children), func(b *testing.B) {
 			h := newModelHost()
-			s := &Snapshot{processes: map[int32]procfs.Stat{}, parents: map[int32]parentKind{1: reapingParent}}
+			s := &Snapshot{processes: map[int32]procfs.Stat{}, parentOf: map[int32]parentKind{}}
 			for range size.holders {
 				holder := h.fork(h.all[1])
 				for range size.holds {
@@ -209,7 +232,7 @@ func BenchmarkUpdate(b *testing.B) {
 				for range size.children {
 					child := h.fork(holder)
 					child.Parent = 1
-					s.processes[child.PID] = child.Stat
+					s.processes[child.PID], s.parentOf[child.PID] = child.Stat, reapingParent
 				}
 			}
 			b.ReportAllocs()

@@ -67,10 +67,14 @@ func Find(id ID) *Holder {
 // HasGroup is false if the holder's process group belongs to an outer pid namespace. Its children cannot be found then.
 func (h *Holder) HasGroup() bool { return h.Group != 0 }
 
+func (h *Holder) hasAncestor(pid int32) bool {
+	return slices.ContainsFunc(h.Ancestors, func(a ID) bool { return a.PID == pid })
+}
+
 // A Snapshot has the living processes that may matter to some claims.
 type Snapshot struct {
 	processes map[int32]procfs.Stat
-	parents   map[int32]parentKind
+	parentOf  map[int32]parentKind // by the pid of the child, because a reaper also has children of its own
 }
 
 type parentKind uint8
@@ -87,7 +91,7 @@ const maxListings = 3
 // Look takes one snapshot for all claims. It reads only the files of their groups, of the sessions of scripts, and of
 // the parents of these, because such a read can wait for its process. It leaves out the processes that /proc hides.
 func (pic *Picture) Look(claims []*Claim) (*Snapshot, error) {
-	s := &Snapshot{processes: map[int32]procfs.Stat{}, parents: map[int32]parentKind{}}
+	s := &Snapshot{processes: map[int32]procfs.Stat{}, parentOf: map[int32]parentKind{}}
 	groups, sessions := map[int32]bool{}, map[int32]bool{} // a session is true if all of it is wanted
 	holders := map[ID]procfs.Stat{}
 	for _, c := range claims {
@@ -125,12 +129,32 @@ func (pic *Picture) Look(claims []*Claim) (*Snapshot, error) {
 			break
 		}
 	}
+	s.judgeParents()
+	return s, nil
+}
+
+// judgeParents asks the kernel once for all children that a parent has in one group.
+func (s *Snapshot) judgeParents() {
+	type siblings struct{ parent, group int32 }
+	kinds := map[siblings]parentKind{}
 	for _, p := range s.processes {
-		if _, known := s.parents[p.Parent]; !known {
-			s.parents[p.Parent] = kindOfParent(p)
+		key := siblings{p.Parent, p.Group}
+		if _, known := kinds[key]; !known {
+			kinds[key] = kindOfParent(p)
+		}
+		s.parentOf[p.PID] = kinds[key]
+	}
+}
+
+// AssumeReapers counts each ancestor of a holder that the snapshot lacks as a subreaper, since the kernel does not tell.
+// It is for a picture with only this snapshot, which must not miss a child that an older picture has followed.
+func (s *Snapshot) AssumeReapers(h *Holder) {
+	for _, p := range s.processes {
+		_, hasParent := s.processes[p.Parent]
+		if !hasParent && h.hasAncestor(p.Parent) {
+			s.parentOf[p.PID] = reapingParent
 		}
 	}
-	return s, nil
 }
 
 // addHolder follows a living holder to its present group, as after setsid(2). It returns the latest that is known.

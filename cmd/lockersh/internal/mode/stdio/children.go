@@ -26,6 +26,7 @@ func childFinder(id family.ID) func(since family.Moment) bool {
 		picture, claims := new(family.Picture), []*family.Claim{{Holder: holder}}
 		snapshot, err := picture.Look(claims)
 		if err == nil {
+			snapshot.AssumeReapers(holder)
 			picture.Update(snapshot, claims)
 		}
 		return picture, err
