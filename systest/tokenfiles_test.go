@@ -132,7 +132,7 @@ func (b bearer) tryVerbs(n *farm.Node, role, state, cause, fence string) {
 	}
 	if cause != "" && role != "reader" {
 		guess := "user h_1_ann\nlocks held\nrequest " + strings.Repeat("3", 32) + "\n"
-		for _, request := range []string{"holders 1\nWHY", "on_host localhost\nHOLDS", fence + "WHY", fence + "UNLOCK", fence + "RENEW", "UNLOCK"} {
+		for _, request := range []string{"holders 1\nWHY", "on_host localhost\nHOLDS", fence + "WHY", fence + "STATUS", fence + "UNLOCK", fence + "RENEW", "UNLOCK"} {
 			got := b.say(n, guess+request)
 			if strings.Contains(got, "h_1_ann") || request != "UNLOCK" && !strings.Contains(got, cause) {
 				b.t.Errorf("%q with a wrong id: got %q, want a refusal, and nothing about the holder", request, got)
@@ -275,6 +275,40 @@ func TestScriptLearnsTheFateOfItsHoldAfterARevocation(t *testing.T) {
 	d.expect(0, "", "lockctl token revoke --name bob")
 	d.eventually("is revoked", bob+"lockersh --lock other true 2>&1 || :")
 	d.expect(0, "", "lockctl break script >break.out 2>&1 &")
+	d.eventually("^told\n$", "ls told || cat *.out")
+}
+
+func TestRevokeDoubtsAnIDThatNoFileHas(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.createFile(d.start(farm.Options{Servers: 1}).Nodes[0], "bob", "")
+	d.expect(0, `^All nodes now refuse the id \w+, but no token file has it[^\n]*\n$`,
+		`lockctl token --key-file server.key --role admin >plain.token 2>made; lockctl token revoke $(sed 's/^Token //; s/:.*//' made) 2>&1`)
+	d.expect(1, "is revoked", "lockctl --token-file plain.token token list")
+}
+
+func TestNestedPythonHolderLearnsOfALossAfterARevocation(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("python3"); err != nil {
+		t.Skip("python3 is missing")
+	}
+	d := newDesk(t)
+	bob := d.createFile(d.start(farm.Options{Servers: 1}).Nodes[0], "bob", "")
+	must(t, os.WriteFile(d.path("lockerd.py"), must1(os.ReadFile("../client/python/lockerd.py"))(t), 0o644))
+	must(t, os.WriteFile(d.path("inner.py"), []byte(`import lockerd
+lockerd._LENDER_POLL = 0.05
+with lockerd.Lock("job", reentrant=True) as lock:
+    open("runs", "w")
+    if lock.lost.wait(120):
+        open("told", "w")
+`), 0o644))
+	d.expect(0, "", bob+`lockersh --lock job -- sh -c 'echo "$LOCKER_HOLDS" >holds; until [ -e end ] || [ ! -e bob.toml ]; do sleep 0.1; done' >job.out 2>&1 &`)
+	d.eventually(`^\d+:`, "cat holds || :")
+	d.expect(0, "", bob+`LOCKER_HOLDS="$(cat holds)" python3 -B inner.py >inner.out 2>&1 &`)
+	d.eventually("^runs\n$", "ls runs || cat *.out")
+	d.expect(0, "", "lockctl token revoke --name bob")
+	d.expect(69, "is revoked", bob+"lockersh --lock other true")
+	d.expect(0, "", "[ ! -e told ] && touch end")
 	d.eventually("^told\n$", "ls told || cat *.out")
 }
 

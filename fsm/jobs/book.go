@@ -221,6 +221,12 @@ func (j *Result) findRun(fence schema.Fence) *Run {
 	return nil
 }
 
+// HasRun reports whether [Txn.JudgeLate] would find a run with this fence, and that run is known to be the request's.
+func (j *Result) HasRun(fence schema.Fence, id schema.RequestID) bool {
+	run := j.findRun(fence)
+	return run != nil && run.request != 0 && run.request == numberOf(id)
+}
+
 // Forgotten counts the open failures of a user for which the table had no room. Their locks begin with Prefix.
 // An empty User stands for any.
 type Forgotten struct {

@@ -46,6 +46,9 @@ func TestVerdictLastsTwoSecondsAndDoubtIsNone(t *testing.T) {
 		outage = errors.New("no leader")
 		time.Sleep(time.Minute)
 		want("has expired", true)
+		for id := range a.verdicts.Range {
+			t.Errorf("the outdated verdict on %v is still kept", id)
+		}
 	})
 }
 
@@ -120,6 +123,10 @@ func TestClientKeyIsRefusedAndListedOnlyFromOtherHosts(t *testing.T) {
 		}
 		if rest, _ := a.WithAccess(t.Context(), CallerOf(conn), "test"); (rest.User == "") != c.refused {
 			t.Errorf("%+v: the HTTP port takes the caller for %v", c, rest)
+		}
+		counted := a.Refusals(BadToken)
+		if c.refused && (!IsDenied(a.DenyLapsed(who, "test", why)) || a.RefuseLapsed(who, "test", why) == nil || a.Refusals(BadToken) != counted) {
+			t.Error("a job's retries must be refused, and fire no alert")
 		}
 		if c.refused && IsDenied(a.RefuseLapsed(who, "test", why)) {
 			t.Error("the refusal is final, so a job would fail while its agent restarts")

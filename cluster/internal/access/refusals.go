@@ -26,7 +26,7 @@ const (
 var Reasons = []Reason{Handshake, Plaintext, WrongRole, Gossip, BadToken, Permission, Origin}
 
 // The log gets at most logLines refusals of one reason in each logPeriod. Otherwise anybody on
-// the network could fill the disk. The counters count all refusals.
+// the network could fill the disk. The counters have no such limit.
 const (
 	logLines  = 100
 	logPeriod = time.Minute
@@ -39,8 +39,8 @@ type refusals struct {
 	since  time.Time      // start of the current logPeriod
 }
 
-// note counts a refusal, and returns the number of refusals with this reason in the current logPeriod.
-func (r *refusals) note(reason Reason) int {
+// note returns the number of refusals with this reason in the current logPeriod, including this one.
+func (r *refusals) note(reason Reason, counts bool) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.total == nil {
@@ -49,7 +49,9 @@ func (r *refusals) note(reason Reason) int {
 	if r.recent == nil || time.Since(r.since) > logPeriod {
 		r.recent, r.since = make(map[Reason]int), time.Now()
 	}
-	r.total[reason]++
+	if counts {
+		r.total[reason]++
+	}
 	r.recent[reason]++
 	return r.recent[reason]
 }
@@ -75,11 +77,15 @@ func IsDenied(err error) bool { return errors.As(err, new(*Denied)) }
 // Refuse logs and counts a refusal, and returns it as a [Denied]. The argument "what" names the
 // request. The format and its arguments say why it is refused.
 func (a *Control) Refuse(c Caller, reason Reason, what, format string, args ...any) error {
-	text := transport.Printable(fmt.Sprintf(format, args...))
+	return a.refuse(c, reason, what, fmt.Sprintf(format, args...), true)
+}
+
+func (a *Control) refuse(c Caller, reason Reason, what, why string, counts bool) error {
+	text := transport.Printable(why)
 	if c.onlyAsks {
 		return &Denied{Reason: reason, Text: text}
 	}
-	switch n := a.refused.note(reason); {
+	switch n := a.refused.note(reason, counts); {
 	case n <= logLines:
 		a.log.Warn("refused", "what", what, "who", c.String(), "from", c.From, "reason", string(reason), "why", text)
 	case n == logLines+1:

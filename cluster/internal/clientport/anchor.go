@@ -29,6 +29,9 @@ func (s *session) anchor(q *transport.Request) bool {
 	s.out = transport.AppendAnchored(s.out, q.Fence)
 	s.hasAnchor = true
 	access.Exempt(s.conn)
+	if s.anchorInDoubt {
+		defer s.settleAnchor(q)()
+	}
 	if s.flush() != nil || s.awaitAnchorEnd() {
 		lift()
 	}

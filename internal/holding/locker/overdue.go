@@ -172,7 +172,12 @@ func (l *Locker) readAt(ctx context.Context, at endpoint) error {
 	}
 	defer c.close()
 	q := l.newRequest(transport.VerbStatus)
-	if err = c.confirm(ctx, &q); err == nil && c.proto != 2 {
+	g := l.Grant()
+	q.Fence, q.ID = g.Fence, g.ID // after a revocation, a node answers only for the client's own hold
+	switch err = c.confirm(ctx, &q); {
+	case errors.Is(err, ErrLost): // the leader has said so
+		return nil
+	case err == nil && c.proto != 2:
 		return ErrUnsupported
 	}
 	return err
