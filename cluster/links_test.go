@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/clientport"
 	"github.com/lockerd/lockerd/cluster/internal/life"
 	"github.com/lockerd/lockerd/cluster/internal/liveness"
@@ -275,7 +276,7 @@ func FuzzPeerFrames(f *testing.F) {
 	f.Cleanup(func() { _ = follower.Shutdown().Error() })
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
 		n := unopened(t, Config{Name: "n", NoLeaderGrace: time.Millisecond})
-		n.server.raft = follower
+		n.server.raft, n.server.access = follower, new(access.Control)
 		near, far := net.Pipe()
 		go func() {
 			defer far.Close()

@@ -26,7 +26,8 @@ func init() {
 		near("The steps are cancelled", "", all(isStep, outerEnds(schema.CauseBroken)),
 			outerEnds(schema.CauseOwner), func(s *scene) { s.outer.hold().Locks = s.locks() }, func(s *scene) { s.outer = nil }),
 		near("The steps are cancelled", "", all(isStep, outerEnds(schema.CauseOwner), func(s *scene) { s.outer.cutShort = true }),
-			func(s *scene) { s.outer.hold().over = false }, func(s *scene) { s.outer.hold().succeeded = true }),
+			func(s *scene) { s.outer.hold().over, s.outer.work.tree = false, s.work.tree }, // its command lives
+			func(s *scene) { s.outer.hold().succeeded = true }),
 		near("The step has not failed", "", all(isStep, cutShort, func(s *scene) { s.began, s.vanished = time.Time{}, ago(5) }),
 			outerEnds(schema.CauseOwner), func(s *scene) { s.cutShort = false }, func(s *scene) { s.began = ago(9) }, func(s *scene) { s.outer = nil }),
 	)
