@@ -371,3 +371,43 @@ func TestStatusAndRestoreNameTheTokenFilesThatTheyAffect(t *testing.T) {
 	d.eventually(`will end with the old key: bob \(\w+\)\n`, "lockctl status")
 	d.expect(1, "does not have", "lockctl keygen >other.key; cat server.key >>other.key; lockctl --key-file other.key token create eve --servers lock1")
 }
+
+func TestTokenListShowsTheFilesThatARotationHasEnded(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	n := d.start(farm.Options{Servers: 1}).Nodes[0]
+	d.createFile(n, "bob", "")
+	d.expect(0, "", "lockctl keygen >new.key; cat new.key >>server.key")
+	hangUpOn(t, n)
+	d.eventually("^Token ", "lockctl --key-file new.key token create cy --servers lock1 >cy.toml")
+	d.expect(0, `bob .* valid\n.* cy .* valid\n`, "lockctl token list")
+	d.expect(0, "", "cat new.key >server.key")
+	hangUpOn(t, n)
+	d.eventually(`bob .* key-removed\n.* cy .* valid\n`, "lockctl token list")
+	d.expect(0, `"state": "key-removed"`, "lockctl token list --json")
+}
+
+func TestBearerOfAFileWithGivenServersReachesTheHTTPPort(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	n := d.start(farm.Options{Servers: 1}).Nodes[0]
+	must(t, os.WriteFile(d.path("desk.toml"), fmt.Appendf(nil, "servers = [%q]\nhttp = [%q]\n", n.Client(), n.HTTP()), 0o600))
+	const only = "env -u IPCLOCKER_HOST -u LOCKERD_HTTP LOCKERD_CLIENT_CONFIG=$PWD/"
+	d.eventually("^Token ", only+"desk.toml lockctl --key-file server.key token create bob --servers "+n.Client()+" >bob.toml")
+	d.expect(0, "", "grep -F '"+n.HTTP()+"' bob.toml; "+only+"bob.toml lockctl locks")
+}
+
+func TestTokenWhoseFileCannotBeWrittenIsRevoked(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t)
+	d.createFile(d.start(farm.Options{Servers: 1}).Nodes[0], "bob", "")
+	const create = "! lockctl --key-file server.key token create cy --servers lock1 "
+	for _, script := range []string{
+		create + "1<bob.toml",
+		create + "--json 1<bob.toml",
+		"mkfifo pipe; exec 3<>pipe 4>pipe 3<&-; " + create + ">&4",
+	} {
+		d.expect(0, `^lockctl: cannot write the output: .*; the new token \w+ is revoked\n$`, script)
+	}
+	d.expect(0, `bob .* valid\n(.* cy .* revoked\n){3}\n`, "lockctl token list")
+}

@@ -7,6 +7,8 @@ const (
 	TokenValid   = "valid"
 	TokenExpired = "expired"
 	TokenRevoked = "revoked"
+
+	TokenKeyRemoved = "key-removed" // no member has the key that has signed the file
 )
 
 // TokenFile describes a token file, without its secret. It is also the body of POST /v1/tokens.
@@ -17,7 +19,7 @@ type TokenFile struct {
 	Key     string    `json:"key"`  // id of the key that has signed the file; the file ends with that key
 	Issued  time.Time `json:"issued"`
 	Expires time.Time `json:"expires"`
-	State   string    `json:"state,omitempty"` // valid, expired or revoked; a request needs none
+	State   string    `json:"state,omitempty"` // valid, expired, revoked or key-removed; a request needs none
 }
 
 // TokenFiles is the answer to GET /v1/tokens.

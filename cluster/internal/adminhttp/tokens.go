@@ -23,6 +23,9 @@ func (p *webPort) tokenFiles(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpWait)
 	defer cancel()
 	files, err := p.access.TokenFiles(ctx)
+	if err == nil {
+		err = p.markRemovedKeys(ctx, files)
+	}
 	if err != nil {
 		failNode(w, err)
 		return
@@ -31,6 +34,31 @@ func (p *webPort) tokenFiles(w http.ResponseWriter, r *http.Request) {
 	all := p.node.KeyUsers(ctx)
 	all.Files = files
 	answer(w, http.StatusOK, all)
+}
+
+// markRemovedKeys corrects the state of the files that a rotation has ended. The table knows no keys. A file stays
+// valid while any member has its key, because that member still accepts it.
+func (p *webPort) markRemovedKeys(ctx context.Context, files []api.TokenFile) error {
+	known := p.access.KeyIDs()
+	lacksKey := func(f api.TokenFile) bool { return f.State == api.TokenValid && !slices.Contains(known, f.Key) }
+	if !slices.ContainsFunc(files, lacksKey) {
+		return nil
+	}
+	members, err := p.node.Members(ctx)
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
+		known = append(known, m.Keys...)
+	}
+	slices.Sort(known)
+	known = slices.Compact(known)
+	for i, f := range files {
+		if lacksKey(f) {
+			files[i].State = api.TokenKeyRemoved
+		}
+	}
+	return nil
 }
 
 // addTokenFile answers POST /v1/tokens.
