@@ -11,7 +11,7 @@ HERE = Path(__file__).resolve().parent
 PACKAGE = HERE / "src" / "lockerd"
 LAYERS = [
     ["_errors", "_times", "_descriptors", "_signals", "_threads", "_host", "_toml", "_config"],
-    ["_connection", "_idle", "_line", "_search"],
+    ["_connection", "_idle", "_line", "_search", "_pauses"],
     ["_terms", "_outer", "_tie", "_request", "_children"],
     ["_barrier", "_holders", "_blocks", "_uses", "_decorator", "_lock", "_testing", "__init__"],
 ]

@@ -124,7 +124,7 @@ func Acquire(ctx context.Context, o Options) (*Locker, error) {
 		return nil, err
 	}
 	if err := l.Lock(ctx); err != nil {
-		return nil, err
+		return nil, l.NamingPause(ctx, err)
 	}
 	return l, nil
 }
