@@ -2,6 +2,7 @@ package systest
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -70,6 +71,11 @@ func TestHoldersUnderMoveAfterAreToldOrPausedInAnOutage(t *testing.T) {
 		"script":  {"sh", `lockersh --lock m/script --for $$; ` + child, "child told", false},
 		"trap": {"sh", `trap 'echo trapped' USR1; lockersh --lock m/trap --for $$ --on-lost USR1; lockersh -q --lock m/trap --for $$
 			` + child + ` || :; ` + untilEnd, "child told\n(?s:.*)trapped", true},
+		"left": {"sh", `sh -c 'lockersh --lock m/left --for $$; "$@" &' - ` + child + `; ` + untilEnd, "child told", false},
+		// The second call replaces the killed teller, and the third starts none.
+		"repeated": {"pgrep", `take() { lockersh -q --lock m/repeated --for $$; }; tellers() { pgrep -f "^lockersh-teller [0-9]* $$[.]"; }
+			take; sleep 1; ` + child + ` &
+			kill -9 $(tellers); while tellers; do sleep 0.1; done; take; take; echo tellers: $(tellers | wc -l); trap : TERM; wait; wait`, "tellers: 1\n(?s:.*)child told", false},
 		"stdio": {"sh", `(` + untilEnd + `) | lockersh --lock m/stdio --stdio | sed -u s/granted/held/`, `"lost".*"failover"`, true},
 		"python": {"python3", `python3 -B -u -c 'if True:
 			import lockerd, os, time
@@ -89,7 +95,7 @@ func TestHoldersUnderMoveAfterAreToldOrPausedInAnOutage(t *testing.T) {
 		"limited":  {"sh", `lockersh --lock m/limited --for $$; lockersh -q --lock m/limited --for $$ --hold 1h; echo held; ` + untilEnd, "", true},
 	}
 	runs, sh := make(map[string]*shellRun), d.shell()
-	sh.attr.Setpgid = true // a failed test ends the scripts' children too
+	sh.attr.Setsid = true // a failed test ends the scripts' children too, and no teller sees the orphans of other tests
 	for name, h := range holders {
 		_, err := exec.LookPath(h.needs)
 		if err != nil {
@@ -129,4 +135,26 @@ func TestHoldersUnderMoveAfterAreToldOrPausedInAnOutage(t *testing.T) {
 	for name := range runs {
 		d.expect(0, "", fmt.Sprintf("lockersh --lock m/%s --timeout 1m true", name))
 	}
+}
+
+func TestScriptOfADescriptorIsWarnedInEachOutage(t *testing.T) {
+	testenv.Slow(t)
+	t.Parallel()
+	rules := filepath.Join(t.TempDir(), "rules.toml")
+	must(t, os.WriteFile(rules, []byte("[[rule]]\nprefix = \"/\"\nmove-after = \"10s\"\n"), 0o644))
+	f := start(t, farm.Options{Args: []string{"--config", rules}})
+	awaitLatestFormat(t, f)
+	n := f.Nodes[0]
+	r := newUser(t, f).start(n, `exec 9>a; dflock 9; n=0; trap 'n=$((n+1))' TERM; echo held
+		await() { until [ $n -ge $1 ]; do sleep 0.1 9>&-; done; echo warning $n; }
+		await 1; lockersh --lock clock --hold 4 sleep 100 9>&-; echo back after $n; await 2`)
+	r.shows("held")
+	for _, step := range []struct {
+		signal syscall.Signal
+		output string
+	}{{syscall.SIGSTOP, "warning 1"}, {syscall.SIGCONT, "back after 1"}, {syscall.SIGSTOP, "warning 2"}, {syscall.SIGCONT, ""}} {
+		must(t, n.Signal(step.signal))
+		r.shows(step.output)
+	}
+	awaitKeepers(t, n)
 }

@@ -32,7 +32,7 @@ type shell struct {
 	host    shellHost // nil for the test's own host
 	dir     string
 	env     []string
-	attr    syscall.SysProcAttr // the user and the process group; with Setpgid, a kill hits the whole group
+	attr    syscall.SysProcAttr // the user and the process group; with Setpgid or Setsid, a kill hits the whole group
 	errexit bool                // sh -e
 	limit   time.Duration       // a script is killed after this time, or else at the end of the test
 	drain   time.Duration       // see exec.Cmd.WaitDelay
@@ -72,7 +72,7 @@ func (sh shell) program(argv ...string) *shellRun {
 	}
 	c := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	c.Dir, c.Env, c.SysProcAttr, c.WaitDelay = sh.dir, slices.Clone(sh.env), &sh.attr, sh.drain
-	if sh.attr.Setpgid {
+	if sh.attr.Setpgid || sh.attr.Setsid {
 		c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
 	}
 	return &shellRun{Cmd: c, t: sh.t, host: sh.host, title: strings.Join(argv, " "), reaped: make(chan struct{})}

@@ -1,52 +1,46 @@
 package process
 
 import (
-	"os"
-	"slices"
+	"time"
 
-	"github.com/lockerd/lockerd/internal/host/procfs"
+	"github.com/lockerd/lockerd/internal/host/family"
 	"github.com/lockerd/lockerd/pidprobe"
 )
 
-// children are the processes that some shells have started since this process began, with their descendants.
-// A daemon is not among them, because it has left the session.
+// children are the processes that keep a script's lock after its end, by the same rule as in the node.
 type children struct {
-	shells lineage
-	since  uint64 // in the ticks of pidprobe.Process.Start
-	known  []pidprobe.Process
+	claim   family.Claim
+	picture family.Picture
+	known   []pidprobe.Process
 }
 
-func newChildren(shells lineage) *children {
-	self, _ := pidprobe.Lookup(int32(os.Getpid())) // it fails only without /proc, where no children are found
-	return &children{shells: shells, since: self.Start}
+// newChildren follows the processes that the shells have started since a time on locker.Clock. The time 0 stands for now.
+func newChildren(shells lineage, since time.Duration) *children {
+	idOf := func(p pidprobe.Process) family.ID { return family.ID{PID: p.PID, Start: p.Start} }
+	c := &children{claim: family.Claim{Holder: family.Find(idOf(shells[0])), Since: family.Now(), IsScript: true}}
+	if since != 0 {
+		c.claim.Since = family.At(since)
+	}
+	for _, p := range shells[1:] {
+		c.claim.Takers = append(c.claim.Takers, idOf(p))
+	}
+	return c
 }
 
-// follow returns the living children. An orphan counts if an earlier call has seen it.
+// follow returns the living children, and the subshells that took the lock. After a failed look, it repeats its last answer.
 func (c *children) follow() []pidprobe.Process {
-	var found []pidprobe.Process
-	seen, list := map[int32]bool{int32(os.Getpid()): true}, procfs.ChildLister()
-	var visit func(p pidprobe.Process, isShell bool)
-	visit = func(p pidprobe.Process, isShell bool) {
-		stat, err := procfs.Read(int(p.PID))
-		isDaemon := !isShell && stat.Session == p.PID
-		if seen[p.PID] || err != nil || isDaemon || pidprobe.Check(p) == pidprobe.Dead {
-			return
-		}
-		seen[p.PID] = true
-		if !isShell {
-			found = append(found, p)
-		}
-		pids, _ := list(procfs.Of(p.PID)) // the next call looks again
-		for _, pid := range pids {
-			child, err := pidprobe.Lookup(int32(pid))
-			if err == nil && child.Start >= c.since && !c.shells.has(child.PID) {
-				visit(child, false)
-			}
-		}
+	if c.claim.Holder == nil {
+		return nil
 	}
-	for _, p := range slices.Concat(c.shells, c.known) {
-		visit(p, c.shells.has(p.PID))
+	claims := []*family.Claim{&c.claim}
+	snapshot, err := c.picture.Look(claims)
+	if err != nil {
+		return c.known
 	}
-	c.known = found
-	return found
+	c.picture.Update(snapshot, claims)
+	c.known = nil
+	for p := range c.picture.AllKeepers(&c.claim) {
+		c.known = append(c.known, pidprobe.Process{PID: p.PID, Start: p.Start})
+	}
+	return c.known
 }

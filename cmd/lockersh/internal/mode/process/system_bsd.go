@@ -4,6 +4,7 @@ package process
 
 import (
 	"syscall"
+	"time"
 
 	"github.com/lockerd/lockerd/pidprobe"
 )
@@ -23,9 +24,12 @@ func signalProcess(p pidprobe.Process, sig syscall.Signal) error {
 	return syscall.Kill(int(p.PID), sig)
 }
 
+// tellerRuns cannot list processes. A teller for each repeated call would pile up.
+func tellerRuns(...string) bool { return true }
+
 // children finds no processes: only the Linux version can list them.
 type children struct{}
 
-func newChildren(lineage) *children { return nil }
+func newChildren(lineage, time.Duration) *children { return nil }
 
 func (*children) follow() []pidprobe.Process { return nil }
