@@ -53,7 +53,9 @@ func TestOnlyARepetitionOrTheNameClosesAFailure(t *testing.T) {
 	d.env = append(d.env, "PYTHONPATH="+must1(filepath.Abs("../client/python"))(t))
 	const python = "python3 -B -c 'import lockerd\nwith lockerd.Lock(\"b\", job=%s): exit(%d)' || :; "
 	d.expect(0, "^OK", fmt.Sprintf(python, `"part 5"`, 0)+"lockctl jobs b --check")
-	d.expect(1, "no repetition", fmt.Sprintf(python+"cd other; "+python, "None", 3, "None", 0)+"lockctl jobs b --check")
+	d.expect(0, "^OK", fmt.Sprintf(python, "None", 3)+"lockctl jobs b --check") // the program knows of its error
+	d.expect(1, "part 6", fmt.Sprintf(python+python, `"part 6"`, 3, "None", 0)+"lockctl jobs b --check")
+	d.expect(0, "^OK", fmt.Sprintf(python, `"part 6"`, 0)+"lockctl jobs b --check")
 	d.expect(0, "^OK", "lockctl jobs --check --named")
 }
 
