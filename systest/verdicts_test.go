@@ -82,6 +82,8 @@ func verdictOf(j api.Job) string {
 		return "doubt"
 	case j.Running > 0:
 		return "running"
+	case failed && j.OpenFailures == 0:
+		return "failed without an open failure"
 	case failed != (j.OpenFailures == 1) || failed && j.Open[0].Last.User != "daemon":
 		return fmt.Sprintf("the open failures %+v", j.Open)
 	case failed:
@@ -126,6 +128,9 @@ func TestEachHolderAndEndingHasItsVerdict(t *testing.T) {
 					continue // nothing reports the end of a shell on such a host
 				}
 				want[lock] = e.want(h.reports, h.hasValue)
+				if h.name == "python" && e.name == "fails" { // the program has seen its error, and names no job
+					want[lock] = "failed without an open failure"
+				}
 				holders.Go(func() {
 					holder := daemonShell(t, host).start(verdictPrelude+"export L="+lock+"\n"+e.script+"\n:", h.script)
 					err := holder.Wait()
