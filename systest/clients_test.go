@@ -173,8 +173,12 @@ func (a *arena) ask(role string, timeout, lease int) (all callers) {
 // queue returns callers that wait behind a blocker.
 func (a *arena) queue(role string) callers {
 	blockers := make(map[string]*locker.Locker)
+	holder := exec.CommandContext(a.t.Context(), "sleep", "3600") // lockersh would warn of a hold of this process, its ancestor
+	must(a.t, holder.Start())
+	a.t.Cleanup(func() { _ = holder.Wait() })
 	for kind := range a.commands {
-		l := must1(locker.Acquire(a.t.Context(), locker.Options{Hosts: []string{a.witness.Client()}, Locks: []string{role + "-" + kind}}))(a.t)
+		o := locker.Options{Hosts: []string{a.witness.Client()}, Locks: []string{role + "-" + kind}, PID: holder.Process.Pid}
+		l := must1(locker.Acquire(a.t.Context(), o))(a.t)
 		blockers[l.LockName()] = l
 	}
 	all := a.ask(role, longWait, 0)
