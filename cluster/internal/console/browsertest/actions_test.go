@@ -39,7 +39,8 @@ func eachActionKeepsItsResultInView(b *tab) {
 	b.open("/console/search")
 	b.signIn(b.Token(keys.Operator))
 	b.await("(operator)")
-	eval[bool](b, `document.querySelector(".action").dataset.body = "{}", true`)
+	// The click spoils the request, because a refresh of the page would restore an earlier change.
+	eval[bool](b, `addEventListener("click", (e) => e.target.dataset.body = "{}", {capture: true, once: true}), true`)
 	b.press("Break now lock00")
 	b.awaitResult("lock00 is still held, and is not broken: press its button again. (") // with the refusal
 	b.press("Break now lock01")
