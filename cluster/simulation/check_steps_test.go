@@ -33,7 +33,7 @@ func (h *holdFate) wasCutShort() bool {
 	}
 	isOver := h.over || h.Lingers()
 	wasKilled := h.job.cutShort || h.job.toldOfLoss || h.reportedDead
-	lostCommand := h.job.cutShort && !commandLives(h.job) // its leftovers may keep the hold
+	lostCommand := (h.job.cutShort || h.job.toldOfLoss) && !commandLives(h.job) // its leftovers may keep the hold
 	hasEnded := isOver && wasKilled || lostCommand
 	hasDied := hasEnded && !h.succeeded
 	return h.endedBy(takingCauses...) || hasDied
