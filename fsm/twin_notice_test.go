@@ -153,9 +153,13 @@ func (t *twin) keptBy(c schema.KeptBy) schema.Result {
 	case h == nil || h.Suspended != nil || h.IsReserved() || c.Owner != "" && h.Owner != c.Owner:
 		return schema.Result{Code: schema.NotHeld, Fence: c.Fence}
 	}
-	if c.Kind == "killed" && t.format >= 17 {
-		c.Kind = "cut_short"
+	if t.format < 17 {
+		c.Exit = schema.ExitUnknown
+	} else if c.Kind == "killed" {
 		t.noteEnd(*h, schema.CauseBroken, "", schema.ExitUnknown)
+	}
+	if c.Kind == "killed" {
+		c.Kind = "cut_short"
 	}
 	if c.Kind == "leftovers" && h.StatedFacts().Kept == "cut_short" {
 		c.Kind = "cut_short"
