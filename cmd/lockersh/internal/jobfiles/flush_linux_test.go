@@ -113,7 +113,7 @@ print(subprocess.call(sys.argv[1:]))' >lease
 		{"failover with files", `lockersh --lock $A --failover 1h --files nfs "$WORK"` + begun + pins + finish, "1 0"},
 
 		{"verbose", `lockersh -v --lock $A ` + writer + ` >out 2>said` + begun + `await says 'if the host fails'; await grep -q "pinned by writes to $PWD/nfs/data:" said
-			why | grep -cF -e "$(sed -n '2s/^[^ ]* [^ ]* //p' said)"; ` + finish + `grep -c 'silent for 1h0m0s; --failover' said; wc -l <said`, "1 0 1 2"},
+			why | grep -cF -e "$(sed -n '2s/^[^ ]* [^ ]* \(.*\); a site can .* move-after .*/\1/p' said)"; ` + finish + `grep -c 'silent for 1h0m0s; --failover' said; wc -l <said`, "1 0 1 2"},
 		{"verbose and a process", `cp /bin/sh docker; echo 'until test -e close; do sleep 0.05; done' >run
 			lockersh -v --lock $A --failover 8 "./docker run; $WORK" >out 2>said & job=$!
 			await grep -qs 'pinned by docker' said; >close; moves() { grep 'fail.* over' said | tail -n 1 | grep -q 'silent for 8s'; }; await moves; ` + finish, "0"},
