@@ -117,7 +117,8 @@ func TestUserTimeoutIsSet(t *testing.T) {
 	}
 	defer in.Close()
 	for name, c := range map[string]net.Conn{"dialled": out, "accepted": in} {
-		rc, err := c.(*net.TCPConn).SyscallConn()
+		tcp, _ := Find[*net.TCPConn](c)
+		rc, err := tcp.SyscallConn()
 		if err != nil {
 			t.Fatal(err)
 		}
