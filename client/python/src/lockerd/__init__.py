@@ -29,7 +29,7 @@ from ._errors import Busy, Cancelled, Deadlock, Error, Lost, Replaced, RunFailed
 from ._holders import Holder, holders
 from ._lock import Lock, Reservation
 from ._terms import Choice, all_of, any_of
-from ._testing import _use_test_node  # noqa: F401 (for pytest_lockerd)
+from ._testing import _TEST_VARIABLE, _join_test, _use_test_node  # noqa: F401 (for pytest_lockerd)
 
 __all__ = [
     "Busy",
