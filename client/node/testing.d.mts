@@ -1,7 +1,7 @@
 /**
  * Starts a node, which gets the calls of the calling test. With the test's context t, the node ends with the test.
  *
- * @param {{ after(hook: () => Promise<void>): void }} [t] Without it, the caller must close the node.
+ * @param {{ after(hook: () => Promise<void>): void }} [t] Without it, the node runs until close, or until the process ends.
  * @returns {Promise<TestNode>}
  */
 export function startNode(t?: {
