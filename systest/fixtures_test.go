@@ -35,10 +35,10 @@ func fixtureProject(d *desk, source string) {
 		}
 	})
 	must(t, os.WriteFile(d.path("client.toml"), fmt.Appendf(nil, "servers = [\"%s\"]\n", server.Addr()), 0o600))
-	d.shell().run(`cp "$1"/* .; mkdir tmp; "$2" dist 1.2.3 "$3"`,
+	d.shell().run(`cp "$1"/* .; mkdir -p tmp site/.config/lockerd; cp client.toml site/.config/lockerd; "$2" dist 1.2.3 "$3"`,
 		must1(filepath.Abs("testdata/fixtures"))(t), must1(filepath.Abs("../scripts/dist-clients"))(t), filepath.Base(source)).expect(0, "")
 	d.env = append(d.env, "LOCKERD_CLIENT_CONFIG="+d.path("client.toml"), "REAL="+server.Addr().String(),
-		"LOCKERD_HTTP="+server.Addr().String(), "TMPDIR="+d.path("tmp"))
+		"LOCKERD_HTTP="+server.Addr().String(), "SITE_HOME="+d.path("site"), "TMPDIR="+d.path("tmp"))
 }
 
 // leftByTestNodes lists the directories and the processes of a desk's test nodes, and of their clients.
@@ -83,9 +83,27 @@ func TestFixtureForPytest(t *testing.T) {
 	d.env = append(d.env, "PYTHONPATH="+d.path("dist/lockerd-1.2.3-py3-none-any.whl"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
 	const pytest = `"$PYTHON" -m pytest -q -W error `
 	d.saveExamples(pythonPage, "mailer.py", "conftest.py", "test_mailer.py")
-	d.expect(0, `\b11 passed`, "echo import early >>conftest.py; "+pytest)
+	d.expect(0, `\b19 passed`, "echo import early >>conftest.py; "+pytest)
+	const plugin, refused = `pytest_plugins = ["pytest_lockerd"]`, `lockerd.Error: pytest_lockerd refuses the call: no node runs outside of the tests`
+	for i, c := range []struct {
+		conftest, options string
+		status            int
+		want              string
+	}{
+		{plugin + "\nimport shop", "", 4, refused},
+		{"import shop\n" + plugin, "", 4, refused},
+		{"import shop", "-p pytest_lockerd", 4, refused},
+		{"import pytest_lockerd\nwith pytest_lockerd.start_node(): import shop\n" + plugin, "", 5, "no tests ran"},
+		// Without the plugin, the call goes on. This server does not exist, so the wait ends at its timeout.
+		{"import lockerd\nlockerd.Lock('a', 0.01, servers='/dev/null/own').acquire()\nif False: " + plugin, "", 4, "lockerd.Unavailable"},
+	} {
+		dir := fmt.Sprint("project", i)
+		must(t, os.Mkdir(d.path(dir), 0o700))
+		must(t, os.WriteFile(d.path(dir+"/conftest.py"), []byte(c.conftest), 0o600))
+		d.expect(c.status, c.want, "cp shop.py "+dir+"; cd "+dir+"; "+pytest+"--confcutdir=. "+c.options+" 2>&1")
+	}
 	// This run has the single file instead of the package.
-	expectNoNodeIsLeft(d, `env PYTHONPATH="$SOURCE:$SOURCE/src" PYTHONDONTWRITEBYTECODE=1 `+pytest+"-k is_killed")
+	expectNoNodeIsLeft(d, `env PYTHONPATH="$SOURCE:$SOURCE/src" PYTHONDONTWRITEBYTECODE=1 `+pytest+"test_fixture.py::test_is_killed")
 }
 
 func TestFixtureForNodeTest(t *testing.T) {
@@ -97,7 +115,8 @@ func TestFixtureForNodeTest(t *testing.T) {
 	d.expect(0, "^$", "mkdir node_modules; tar -xzf dist/*.tgz; mv package node_modules/lockerd")
 	d.saveExamples(nodePage, "outbox.mjs", "outbox.test.mjs")
 	d.expect(0, `# pass 2\n# fail 0\n`, "node --test --test-reporter=tap outbox.test.mjs")
-	d.expect(0, `# pass 12\n# fail 0\n`, "node --test-reporter=tap fixture.test.mjs")
+	d.expect(0, `# pass 13\n# fail 0\n`, "node --test-reporter=tap fixture.test.mjs")
+	d.expect(1, `# pass 2\n# fail 1\n# cancelled 0\n`, "timeout 2m node --test --test-reporter=tap failing.test.mjs")
 	expectNoNodeIsLeft(d, "node fixture.test.mjs")
 }
 
