@@ -2,7 +2,6 @@ package clientport
 
 import (
 	"errors"
-	"math"
 	"time"
 
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -147,8 +146,7 @@ func (s *session) waitOutsideQueue(h *sessionHold, look func() (pause time.Durat
 	if lapse := s.checkAccess(&q); lapse != nil {
 		return s.refuse(lapse)
 	}
-	q.Age += time.Since(h.arrived)
-	q.Call.Age = uint32(min(int64(q.Call.Age)+time.Since(h.arrived).Milliseconds(), math.MaxUint32))
+	growOlder(&q, time.Since(h.arrived))
 	q.Returned = true // it has lost its place, so a full share must not refuse it
 	return s.lockUntil(&q, end)
 }

@@ -231,6 +231,13 @@ func (c *Conn) Silence() time.Duration {
 	return time.Since(c.link.cutAt)
 }
 
+// HasEnded reports whether the peer has closed or reset the connection, as POLLRDHUP does. Bytes may still be unread.
+func (c *Conn) HasEnded() bool {
+	c.link.mu.Lock()
+	defer c.link.mu.Unlock()
+	return !c.closed && (c.eof || c.rerr != nil)
+}
+
 // expire breaks a cut connection at both ends. On real hosts, TCP_USER_TIMEOUT and keepalive
 // do this at each end separately.
 func (k *link) expire() {
