@@ -162,6 +162,12 @@ func (j *fateJob) isLaterJob(failed *fateJob) bool {
 	return !isReportedLate || !j.began.Before(failed.vanished)
 }
 
+// endsAfterReportOf reports whether the table has ended the run when it already had the failure of a call. The
+// process of that call may have exited later, or at the same instant.
+func (j *fateJob) endsAfterReportOf(failed *fateJob) bool {
+	return len(failed.endsAtReports) > 0 && j.hold().endsBefore >= slices.Max(failed.endsAtReports)
+}
+
 // isSpare reports whether the call only waits to replace a running job.
 func (j *fateJob) isSpare() bool { return j.request.Standby || j.request.Retry || j.saves }
 
@@ -181,7 +187,7 @@ func (j *fateJob) earliestDate() time.Time {
 	return j.task.asked.Add(-time.Duration(float64(waited) * max(j.host.rate-1, 0)))
 }
 
-// isOlderCallThan is true only if the table cannot see two calls in the other order.
+// isOlderCallThan is true only if no delay can make the table see two calls in the other order.
 func (j *fateJob) isOlderCallThan(r *fateJob) bool { return j.latestDate().Before(r.task.asked) }
 
 // earliestFailure bounds the table's date of a call's failure.
@@ -198,7 +204,7 @@ func (j *fateJob) follows(failed *fateJob) (may, must bool) {
 	if failed.began.IsZero() || failed.noRun {
 		mayBeOlderRun := h.job != nil && byFence
 		may = failed.isSpare() || !j.isOlderCallThan(failed) || mayBeOlderRun
-		must = byFence && (failed.isSpare() || failed.isOlderCallThan(j))
+		must = byFence && (failed.isSpare() || failed.latestDate().Before(j.earliestDate()))
 	}
 	first := j.firstAttempt()
 	continues := j.moved && first == failed.firstAttempt()
@@ -335,7 +341,9 @@ func (f *fates) judgeResults(n *judgedJob, all api.Jobs) {
 			_, must := r.follows(j)
 			return must && r.hasDoneItsWork()
 		}
-		if isOpen && !mayBeDismissed && !slices.ContainsFunc(j.charge.later, mayRedo) {
+		isLaterInTable := func(r *fateJob) bool { return r.redoes(j) && mayRedo(r) && r.endsAfterReportOf(j) }
+		mayBeRedone := slices.ContainsFunc(j.charge.later, mayRedo) || slices.ContainsFunc(n.calls, isLaterInTable)
+		if isOpen && !mayBeDismissed && !mayBeRedone {
 			undone = append(undone, j)
 		}
 		mayStayOpen = mayStayOpen || isOpen && !slices.ContainsFunc(j.charge.later, mustRedo)
