@@ -202,7 +202,7 @@ func Sweep(parent string) {
 }
 
 // sweep is like Sweep, for the user with the given uid. It empties a directory only if the directory
-// and its lock file belong to that user, and no other user has rights on them. This rule protects other
+// and its lock file belong to that user, and no other user can read or write them. This rule protects other
 // users' directories. An attacker could also rename one of the user's ordinary directories to
 // .checkpoint-* to have it deleted, but cannot put such a lock file into it.
 func (k dirKind) sweep(parent string, owner uint32) {
@@ -225,11 +225,11 @@ func (k dirKind) sweep(parent string, owner uint32) {
 	}
 }
 
-// isPrivate reports whether f is a directory or an empty file that belongs to owner, with no
-// rights for group and others.
+// isPrivate reports whether f is a directory or an empty file that belongs to owner, and that
+// no other user can read or write. Others may pass through the directory of a [TempDir].
 func isPrivate(f *os.File, owner uint32) bool {
 	var st unix.Stat_t
-	if unix.Fstat(int(f.Fd()), &st) != nil || st.Uid != owner || st.Mode&0o077 != 0 {
+	if unix.Fstat(int(f.Fd()), &st) != nil || st.Uid != owner || st.Mode&0o066 != 0 {
 		return false
 	}
 	return st.Mode&unix.S_IFMT == unix.S_IFDIR || st.Mode&unix.S_IFMT == unix.S_IFREG && st.Size == 0

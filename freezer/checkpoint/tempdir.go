@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"cmp"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,7 +19,20 @@ import (
 
 // TempDir is a private TMPDIR of one job. A checkpoint contains its files (Order.Temp), and a restart creates them again at the
 // same path (Job.Temp). If its owner is killed, the user's next TempDir in the same parent directory removes it.
-type TempDir struct{ private *privateDir }
+//
+// Root's job may start programs as other users. So its TMPDIR is a subdirectory that every user can write, as /tmp is. They cannot
+// list it, and only the job is told its random name. To a checkpoint, that subdirectory is one of the job's files.
+type TempDir struct {
+	private *privateDir
+	public  string // the name of that subdirectory; "" for an ordinary user, and after a restart
+}
+
+const (
+	passableMode = 0o711 // of the directories above root's TMPDIR
+	publicMode   = 0o733 | fs.ModeSticky
+	// publicLength gives the random name 60 bits. A longer one would leave less room for the paths of sockets.
+	publicLength = 12
+)
 
 var forTempFiles = dirKind{pattern: "lockersh.tmp-*", content: "tmp"}
 
@@ -35,17 +49,45 @@ func NewTempDir(tmpdir, dir string) (*TempDir, error) {
 	if isSharedTemp(parent, dir) {
 		return nil, nil
 	}
-	private, err := forTempFiles.make(parent)
+	temp, err := makeTempDir(parent)
 	if err != nil {
 		return nil, fmt.Errorf("make a directory for the job's temporary files: %w; set TMPDIR to a directory that you can write", err)
 	}
-	return keepTempDir(private), nil
+	return temp, nil
+}
+
+func makeTempDir(parent string) (*TempDir, error) {
+	private, err := forTempFiles.make(parent)
+	if err != nil {
+		return nil, err
+	}
+	t := keepTempDir(private)
+	if rootless() {
+		return t, nil
+	}
+	t.public = rand.Text()[:publicLength]
+	content := private.path(forTempFiles.content)
+	public := filepath.Join(content, t.public)
+	err = cmp.Or(os.Mkdir(public, 0o700), os.Chmod(public, publicMode), os.Chmod(content, passableMode), t.letUsersPass())
+	if err != nil {
+		t.Remove()
+		return nil, err
+	}
+	return t, nil
+}
+
+// letUsersPass lets other users reach the files of root's job, as far as the modes of those files allow.
+func (t *TempDir) letUsersPass() error {
+	if rootless() {
+		return nil
+	}
+	return t.private.handle.Chmod(passableMode)
 }
 
 func keepTempDir(private *privateDir) *TempDir {
 	// systemd-tmpfiles(8) skips a locked directory. The job also works without the lock.
 	_ = unix.Flock(int(private.handle.Fd()), unix.LOCK_SH|unix.LOCK_NB)
-	return &TempDir{private}
+	return &TempDir{private: private}
 }
 
 // isSharedTemp reports whether a TMPDIR is likely to be there wherever and whenever dir, the checkpoint's directory, is.
@@ -64,13 +106,16 @@ func isCleanedUp(path string) bool {
 	return slices.ContainsFunc(tempDirs, func(dir string) bool { return strings.HasPrefix(path, dir+"/") })
 }
 
-// Path returns the job's TMPDIR, or "" for nil.
+// Path returns the TMPDIR for a new job, or "" for nil.
 func (t *TempDir) Path() string {
 	if t == nil {
 		return ""
 	}
-	return filepath.Join(t.private.dir, forTempFiles.content)
+	return filepath.Join(t.content(), t.public)
 }
+
+// content returns the directory that a checkpoint contains.
+func (t *TempDir) content() string { return filepath.Join(t.private.dir, forTempFiles.content) }
 
 // Remove removes the directory with its files. It does nothing for nil.
 func (t *TempDir) Remove() {
@@ -103,7 +148,11 @@ func (p *Plan) restoreTemp(images string, saved *SavedTemp, relocations []Reloca
 		return nil, nil
 	}
 	dir := relocate(filepath.Dir(string(saved.Path)), relocations)
-	err := os.MkdirAll(filepath.Dir(dir), 0o700)
+	parentMode := fs.FileMode(passableMode)
+	if rootless() {
+		parentMode = 0o700
+	}
+	err := os.MkdirAll(filepath.Dir(dir), parentMode)
 	if err != nil && saved.Files == 0 { // a batch system's TMPDIR ends with its allocation, and this job loses nothing by that
 		return nil, nil
 	}
@@ -113,6 +162,9 @@ func (p *Plan) restoreTemp(images string, saved *SavedTemp, relocations []Reloca
 	}
 	if err == nil {
 		err = unpackTempFiles(images, temp.private.path(forTempFiles.content))
+	}
+	if err == nil { // not sooner, so that no other user can replace a file that is being restored
+		err = temp.letUsersPass()
 	}
 	if err == nil {
 		return temp, nil

@@ -9,23 +9,25 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // newTemp makes a TempDir in parent, as for a checkpoint on another file system.
 func newTemp(t *testing.T, parent string) *TempDir {
 	t.Helper()
-	private, err := forTempFiles.make(parent)
+	temp, err := makeTempDir(parent)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return keepTempDir(private)
+	return temp
 }
 
 func TestTemporaryFilesComeBackAsTheyWere(t *testing.T) {
 	parent, images := t.TempDir(), t.TempDir()
 	temp := newTemp(t, parent)
-	const list = `cd */tmp; { find . ! -type l -printf '%p %y %m %n %T@\n' -type f -exec cksum {} \; ; readlink link; } | sort`
+	const list = `cd */tmp; { find . ! -type l -printf '%p %y %m %n %T@\n' -type f -exec cksum {} \; ; find . -type l -printf '%p %l\n'; } | sort`
 	runIn(t, temp.Path(), `mkdir -p a/b; seq 5000 >a/b/rows; ln a/b/rows twin; ln -s /nowhere link; mkfifo fifo; : >"$(printf 'caf\351\nx')"
 		echo head >sparse; truncate -s 8M sparse; echo middle >>sparse; truncate -s 16M sparse; chmod 750 twin; chmod 500 a/b a`)
 	runIn(t, parent, "("+list+") >before")
@@ -44,9 +46,64 @@ func TestTemporaryFilesComeBackAsTheyWere(t *testing.T) {
 		t.Fatal(err)
 	}
 	temp.Remove() // the earlier copy ends late
-	runIn(t, parent, "("+list+") | diff - before; rm before; test $(stat -c %a *) = 700")
+	runIn(t, parent, "("+list+") | diff - before; rm before; test $(stat -c %a *) = "+map[bool]string{true: "700", false: "711"}[rootless()])
 	again.Remove()
 	runIn(t, parent, `test -z "$(ls -A)"`)
+}
+
+func TestRootsJobCanUseItsTMPDIRAsAnotherUser(t *testing.T) {
+	if rootless() {
+		t.Skip("only root can change its user")
+	}
+	parent, images := t.TempDir(), t.TempDir()
+	runIn(t, parent, "chmod 755 . ..")
+	temp := newTemp(t, parent)
+	defer temp.Remove()
+	asNobody := func(script string) error {
+		cmd := exec.Command("/bin/sh", "-ec", script)
+		cmd.Dir, cmd.Env = "/", append(os.Environ(), "TMPDIR="+temp.Path())
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+		return cmd.Run()
+	}
+	if asNobody(`cd "${TMPDIR%/lockersh.tmp-*}"`) != nil {
+		t.Skip("no other user can reach the test's directory")
+	}
+	runIn(t, temp.Path(), "touch roots")
+	const step = `cd "$TMPDIR"; file=$(mktemp); rm "$file"; echo row >>rows
+		if ls . || ls .. || ls ../.. || touch ../new || rm -f roots; then exit 1; fi`
+	err := asNobody(step)
+	if err != nil {
+		t.Fatal("in a new job:", err)
+	}
+	saved, err := temp.save(t.Context(), images)
+	if err != nil {
+		t.Fatal(err)
+	}
+	again, err := (&Plan{Sole: true}).restoreTemp(images, saved, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer again.Remove()
+	err = asNobody(step + `; test "$(xargs <rows)" = "row row"`)
+	if err != nil {
+		t.Error("in the restored job:", err)
+	}
+}
+
+func TestWalkStaysInADirectoryThatIsReplacedWithALink(t *testing.T) {
+	dir := t.TempDir()
+	runIn(t, dir, "mkdir -p tree/sub outside; touch tree/sub/own outside/foreign")
+	var seen []string
+	err := walkTree(unix.AT_FDCWD, dir+"/tree", "tree", func(place *os.File, _ os.FileInfo) error {
+		seen = append(seen, place.Name())
+		if place.Name() == "tree/sub" {
+			runIn(t, dir, "mv tree/sub moved; ln -s ../outside tree/sub")
+		}
+		return nil
+	})
+	if got := strings.Join(seen, " "); err != nil || got != "tree tree/sub tree/sub/own" {
+		t.Errorf("got %s and the error %v", got, err)
+	}
 }
 
 func TestOnlyAbandonedTempDirsAreSwept(t *testing.T) {
@@ -57,8 +114,8 @@ func TestOnlyAbandonedTempDirsAreSwept(t *testing.T) {
 	closeAll(killed.private.handle, killed.private.lock)
 	newTemp(t, parent).Remove()
 	left, _ := filepath.Glob(parent + "/*/tmp")
-	if len(left) != 1 || left[0] != running.Path() {
-		t.Errorf("got %q, want only %s", left, running.Path())
+	if len(left) != 1 || left[0] != running.content() {
+		t.Errorf("got %q, want only %s", left, running.content())
 	}
 }
 

@@ -52,11 +52,11 @@ func (t *TempDir) save(ctx context.Context, images string) (*SavedTemp, error) {
 	if t == nil {
 		return nil, nil
 	}
-	names, files, err := packTempFiles(ctx, t.Path(), images)
+	names, files, err := packTempFiles(ctx, t.content(), images)
 	if err != nil {
 		return nil, fmt.Errorf("save the job's temporary files: %w", err)
 	}
-	return &SavedTemp{Path(t.Path()), files}, nameWatchedFiles(images, t.Path(), names)
+	return &SavedTemp{Path(t.content()), files}, nameWatchedFiles(images, t.content(), names)
 }
 
 // packTempFiles writes the two parts. It returns a name for each inode, and the number of names below dir.
@@ -71,18 +71,11 @@ func packTempFiles(ctx context.Context, dir, images string) (names map[fileID]Pa
 	}
 	buffered := bufio.NewWriter(list)
 	names = map[fileID]Path{}
-	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if path == dir && errors.Is(err, fs.ErrNotExist) { // the job has removed its TMPDIR
-			return nil
-		}
+	err = walkTree(unix.AT_FDCWD, dir, dir, func(place *os.File, info fs.FileInfo) error {
+		path := place.Name()
+		name, err := filepath.Rel(dir, path)
 		err = cmp.Or(err, context.Cause(ctx))
-		if err != nil || entry.Type() == fs.ModeSocket { // CRIU binds the job's sockets again
-			return err
-		}
-		name, errName := filepath.Rel(dir, path)
-		info, errInfo := entry.Info()
-		err = cmp.Or(errName, errInfo)
-		if err != nil {
+		if err != nil || info.Mode().Type() == fs.ModeSocket { // CRIU binds the job's sockets again
 			return err
 		}
 		st := info.Sys().(*syscall.Stat_t)
@@ -94,12 +87,10 @@ func packTempFiles(ctx context.Context, dir, images string) (names map[fileID]Pa
 		case names[idOf(info)] != "":
 			f.SameAs = names[idOf(info)]
 		case kind == fs.ModeSymlink:
-			var target string
-			target, err = os.Readlink(path)
-			f.Target = Path(target)
+			f.Target, err = linkTarget(place)
 		case f.Mode.IsRegular():
 			f.Size = info.Size()
-			f.Extents, err = copyExtents(ctx, data, path, f.Size)
+			f.Extents, err = copyExtents(ctx, data, place, f.Size)
 		}
 		names[idOf(info)] = f.Name
 		if path != dir {
@@ -111,11 +102,11 @@ func packTempFiles(ctx context.Context, dir, images string) (names map[fileID]Pa
 }
 
 // copyExtents appends the data of a file to another one.
-func copyExtents(ctx context.Context, to *os.File, path string, size int64) (all []extent, err error) {
+func copyExtents(ctx context.Context, to, place *os.File, size int64) (all []extent, err error) {
 	if size == 0 { // its mode may forbid us to open it
 		return nil, nil
 	}
-	from, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	from, err := openPlace(place)
 	if err != nil {
 		return nil, err
 	}
