@@ -128,3 +128,28 @@ func TestInterruptPostponesTheNextCheckpoint(t *testing.T) {
 		})
 	}
 }
+
+func TestAListedStatusIsTheEndOfAJobThatNobodyHasToldToEnd(t *testing.T) {
+	const exit = 1 << 8 // see wait(2)
+	for name, c := range map[string]struct {
+		status syscall.WaitStatus
+		told   syscall.Signal
+		killed bool
+	}{
+		"an error":              {status: 3 * exit},
+		"a listed status":       {status: 141 * exit},
+		"after a harmless hint": {status: 141 * exit, told: syscall.SIGUSR1},
+		"another status":        {status: 137 * exit, killed: true},
+		"the signal itself":     {status: syscall.WaitStatus(syscall.SIGTERM), killed: true},
+		"after SIGTERM":         {status: 143 * exit, told: syscall.SIGTERM, killed: true},
+		"after SIGHUP":          {status: 141 * exit, told: syscall.SIGHUP, killed: true},
+		"the status of a save":  {status: 169 * exit, killed: true},
+		"that of a refusal":     {status: batch.ExitNotHere * exit, killed: true},
+	} {
+		r := &runner{state: ended, status: c.status, Job: batch.Job{Success: "24,141,143,169,171", Wait: time.Hour}}
+		r.noteSignal(c.told)
+		if got := r.wasKilled(); got != c.killed {
+			t.Errorf("%s: got killed %v", name, got)
+		}
+	}
+}
