@@ -69,6 +69,18 @@ kill $!
 lockersh --lock $1 true
 want "$(state db) $(cat db.got) $(docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' db)" "exited USR1 no"`},
 
+		{"dependency", `
+cat >tests.yml <<END
+services:
+  store: {image: job, container_name: store, command: sh /w/work store, network_mode: none, volumes: ["$PWD:/w"]}
+  suite: {image: job, container_name: suite, command: sh /w/work suite, network_mode: none, volumes: ["$PWD:/w"], depends_on: [store]}
+END
+setsid lockersh --lock $1 -- docker-compose -p tests -f tests.yml up suite >log 2>&1 &
+await test -e store -a -e suite
+kill -KILL -$!
+lockersh --lock $1 true
+want "$(state store suite)" "exited exited"`},
+
 		{"signal", `
 lockersh --docker --lock $1 -- $run --rm --name once --stop-signal USR1 job sh /w/work once 2>log &
 await test -e once

@@ -99,6 +99,9 @@ func (r *relay) followContainer(q *http.Request, object, verb string) (s stake, 
 		before, running = known.Role, true
 	}
 	interest := interestOf(verb, q.URL.Query().Get("condition"), q.UserAgent(), running)
+	if d.IsService() { // up --build may also start a builder, which is meant to stay
+		interest = upMode(q.Header.Get(upHeader)).amend(interest)
+	}
 	after := before.after(interest, running, r.followers[path] > 0)
 	if interest.follows() {
 		s.followed = path

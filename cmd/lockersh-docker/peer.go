@@ -8,8 +8,23 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/cmd/internal/handoff"
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
+
+// upHeader adds the [upMode] of a client to its requests. So it also reaches the relay of an outer job, whose peer is this relay.
+const upHeader = "Lockersh-Compose-Up"
+
+// upModeOf judges a client by its arguments.
+func upModeOf(args []string) upMode {
+	switch {
+	case !handoff.IsUp(args):
+		return ""
+	case handoff.ActionOf(args) == docker.ComposeUp:
+		return attachedUp
+	}
+	return detachedUp
+}
 
 // checkPeer returns an error if a client would use another engine without the relay. The job's
 // DOCKER_HOST hides each context that its script chooses.

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockerd/lockerd/cmd/internal/docker"
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 // This file passes the job's requests on. It is no HTTP proxy, because the engine leaves HTTP in ways that
@@ -35,7 +36,9 @@ func (r *relay) serveJob(l net.Listener) {
 	acceptAll(l, func(c net.Conn) {
 		head := &io.LimitedReader{R: c}
 		job := &jobConn{UnixConn: c.(*net.UnixConn), head: head, in: bufio.NewReader(head)}
-		refusal := sync.OnceValue(func() error { return r.checkPeer(docker.PeerOf(c)) })
+		peer := docker.PeerOf(c)
+		up := upModeOf(procfs.Of(peer).Args())
+		refusal := sync.OnceValue(func() error { return r.checkPeer(peer) })
 		for open := true; open; {
 			q, err := job.nextRequest()
 			switch {
@@ -47,6 +50,9 @@ func (r *relay) serveJob(l net.Listener) {
 			case refusal() != nil:
 				job.refuse(http.StatusForbidden, refusal())
 				return
+			}
+			if up != "" {
+				q.Header.Set(upHeader, string(up))
 			}
 			open = r.pass(q)
 		}

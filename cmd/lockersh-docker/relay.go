@@ -255,7 +255,7 @@ func (r *relay) obey(o docker.Order) (report docker.Report) {
 			w.Signal, w.KillAt = o.End, locker.Clock()+r.setup.Grace
 			_ = r.saveWork(w)
 			w.nudge()
-		case r.Closed && w.Role == detached && w.course == course{}: // the job has ended by itself
+		case r.Closed && w.Role.runsOn() && w.course == course{}: // the job has ended by itself
 			r.drop(w)
 			continue
 		case urgent:

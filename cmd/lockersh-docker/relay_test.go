@@ -32,6 +32,7 @@ type bench struct {
 	requests  atomic.Int32
 	isPodman  atomic.Bool // its container "bare" has no cgroup
 	signals   chan string
+	command   string        // of the job's client, as an inner relay would pass it on
 	slowStart chan struct{} // the start of the container "slow" sends, and then receives
 }
 
@@ -126,7 +127,8 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	case parts[1] == "exec":
 		fmt.Fprintf(w, `{"ContainerID": "db", "Running": %v, "ExitCode": 0}`, state != "")
 	default:
-		fmt.Fprintf(w, `{"Id": %q, "Name": "/%[1]s", "State": {"Running": %v, "Paused": %v}, "Config": {"StopSignal": "SIGQUIT"}}`, name, state != "", state == "paused")
+		fmt.Fprintf(w, `{"Id": %q, "Name": "/%[1]s", "State": {"Running": %v, "Paused": %v}, "Config": {"StopSignal": "SIGQUIT", "Labels": {"com.docker.compose.service": %q}}}`,
+			name, state != "", state == "paused", strings.TrimPrefix(name, "builder"))
 	}
 }
 
@@ -134,6 +136,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 func (b *bench) job(object string, verbs ...string) error {
 	for _, verb := range verbs {
 		q, _ := http.NewRequest(http.MethodPost, "http://docker/"+object+"/"+verb, strings.NewReader(fmt.Sprintf(`{"Detach": %v}`, object == "exec/detached")))
+		q.Header.Set(upHeader, string(upModeOf(strings.Fields(b.command))))
 		answer, err := newEngine(b.setup.JobSocket()).RoundTrip(q)
 		if err != nil {
 			return err
@@ -239,6 +242,34 @@ func TestWithAllDetachedContainersEndOnlyIfTheJobIsCutShort(t *testing.T) {
 		b.obey(docker.Order{End: end, Close: true})
 		b.await("[]", b.work)
 		b.await(want, func() any { return b.state("db") })
+	}
+}
+
+func TestTheCommandLineOfComposeSaysWhichServicesArePartOfTheJob(t *testing.T) {
+	for _, c := range []struct {
+		command     string
+		end         syscall.Signal
+		work, after string // the job's work before its end; the states of web, db and the builder after it
+	}{
+		{"docker-compose compose up --build web", syscall.SIGTERM, "[container db container web]", "[  running]"},
+		{"python3 /usr/bin/docker-compose -p site up web", 0, "[container db container web]", "[ running running]"},
+		{"docker-compose compose up --wait", syscall.SIGTERM, "[]", "[running running running]"},
+		{"docker-compose up -d", syscall.SIGTERM, "[]", "[running running running]"},
+		{"docker-compose run web up", syscall.SIGTERM, "[container web]", "[ running running]"},
+	} {
+		b := newBench(t)
+		b.command, b.setup.Grace = c.command, 0
+		b.job("containers/builder", "start")
+		b.job("containers/web", "attach")
+		b.job("containers/db", "start")
+		b.job("containers/web", "start")
+		b.await(c.work, b.work)
+		if c.end == 0 {
+			b.states.Store("web", "")
+		}
+		b.obey(docker.Order{End: c.end, Close: true})
+		b.await("[]", b.work)
+		b.await(c.after, func() any { return []any{b.state("web"), b.state("db"), b.state("builder")} })
 	}
 }
 

@@ -37,7 +37,8 @@ const (
 	noInterest interest = iota
 	starting
 	attaching
-	waiting // for the end of the container
+	waiting    // for the end of the container
+	bringingUp // a start by an attached compose up
 )
 
 // follows reports whether the request lasts as long as the container runs.
@@ -60,15 +61,36 @@ func interestOf(verb, condition, agent string, running bool) interest {
 	return waiting
 }
 
+// An upMode says how a client runs compose up. Its requests do not tell: an attached up starts some services without
+// attaching to them, and up --wait attaches from Compose 5.7.2 on. It is "" for any other client.
+type upMode string
+
+const (
+	attachedUp upMode = "attached"
+	detachedUp upMode = "detached"
+)
+
+// amend returns what a request of such a client says about a service.
+func (m upMode) amend(i interest) interest {
+	switch {
+	case m == attachedUp && i == starting:
+		return bringingUp
+	case m == detachedUp && i.follows():
+		return noInterest
+	}
+	return i
+}
+
 // A role is what a container is to the job.
 type role int
 
 const (
-	stranger role = iota // the job has not started its present run
-	expected             // it does not run, and the job has attached to it
-	detached             // the job has started it, and does not follow it
-	attached             // the job has started it in the foreground, so it belongs to the job until its end
-	awaited              // the job has started it detached, and follows it for now: see lapses
+	stranger   role = iota // the job has not started its present run
+	expected               // it does not run, and the job has attached to it
+	detached               // the job has started it, and does not follow it
+	attached               // the job has started it in the foreground, so it belongs to the job until its end
+	awaited                // the job has started it detached, and follows it for now: see lapses
+	dependency             // an attached compose up has started it, and has not attached to it: see runsOn
 )
 
 // after returns the role after a request. running is also set while a start is under way. followed says
@@ -83,6 +105,8 @@ func (r role) after(i interest, running, followed bool) role {
 		return expected
 	case r == expected:
 		return attached
+	case i == bringingUp:
+		return dependency
 	case followed:
 		return awaited
 	}
@@ -92,8 +116,12 @@ func (r role) after(i interest, running, followed bool) role {
 // belongs reports whether a container is part of the job. all stands for --docker=all.
 func (r role) belongs(all bool) bool {
 	jobWaitsForIt := r == attached || r == awaited
-	return jobWaitsForIt || r == detached && all
+	return jobWaitsForIt || r == dependency || r == detached && all
 }
+
+// runsOn reports whether a container of the job is left alone if the job ends by itself. Compose leaves the database of
+// "up migrate" running when it exits, and that must not keep the lock for ever.
+func (r role) runsOn() bool { return r == detached || r == dependency }
 
 // A lull is the time after the job has ceased to follow an awaited container.
 type lull struct {

@@ -176,7 +176,7 @@ func (r *relay) look(w *work) error {
 		return r.take(next, w, s)
 	case f == unknown:
 		return cmp.Or(err, errors.New("the engine has forgotten it, as after a restart"))
-	case f == ended && !awaitsResume, r.Closed && w.Role == detached && w.course == course{}:
+	case f == ended && !awaitsResume, r.Closed && w.Role.runsOn() && w.course == course{}:
 		r.drop(w)
 	case s.missing && !s.exec && !s.mayStart:
 		return errors.New("the engine has forgotten it, but its process runs")

@@ -35,6 +35,9 @@ func newFakeEngine(t *testing.T, isPodman bool) *fakeEngine {
 			w.Header().Set("Libpod-Api-Version", "5")
 		}
 		text, found := e.answers.Load(q.URL.Path)
+		if q.URL.Path == "/events" && q.URL.Query().Has("until") == isPodman {
+			return // Podman cuts its list off at an end, and Docker would never finish without one
+		}
 		if !found {
 			w.WriteHeader(http.StatusNotFound)
 		} else if text == "" {
@@ -51,8 +54,8 @@ var clientStart = time.Date(2030, 1, 1, 0, 0, 0, 5e8, time.UTC)
 
 // box describes a container. By default it runs, and was made in the foreground after clientStart.
 type box struct {
-	name, image, state, service, oneOff, exec string
-	madeBefore, startedBefore, detached       bool
+	name, image, state, project, service, oneOff, exec string
+	madeBefore, startedBefore, detached                bool
 }
 
 func (e *fakeEngine) have(boxes ...box) {
@@ -65,7 +68,7 @@ func (e *fakeEngine) have(boxes ...box) {
 	var list []entry
 	for _, b := range boxes {
 		id := fmt.Sprintf("%x", b.name)
-		list = append(list, entry{id, []string{"/" + b.name}, map[string]string{serviceLabel: b.service, oneOffLabel: b.oneOff}, when(b.madeBefore).Unix()})
+		list = append(list, entry{id, []string{"/" + b.name}, map[string]string{projectLabel: b.project, serviceLabel: b.service, oneOffLabel: b.oneOff}, when(b.madeBefore).Unix()})
 		d := Details{ID: id, Name: "/" + b.name, Created: when(b.madeBefore).Format(time.RFC3339Nano)}
 		d.State.Status, d.State.StartedAt = b.state, when(b.startedBefore).Format(time.RFC3339Nano)
 		d.State.Running, d.State.Restarting = b.state == "", b.state == "restarting"
@@ -86,7 +89,8 @@ func (e *fakeEngine) request(action Action, args string) Request {
 }
 
 func TestOnlyWorkThatMayBeTheClientsCounts(t *testing.T) {
-	const events = `{"Action": "create", "Actor": {"ID": "61"}} {"Action": "attach", "Actor": {"ID": "61"}} {"Action": "create", "Actor": {"ID": "78"}}`
+	const events = `{"Action": "create", "Actor": {"ID": "61"}} {"Action": "attach", "Actor": {"ID": "61"}} {"Action": "create", "Actor": {"ID": "78"}}
+		{"Action": "create", "Actor": {"ID": "63"}} {"Action": "attach", "Actor": {"ID": "79"}}`
 	for name, c := range map[string]struct {
 		action   Action
 		args     string
@@ -114,7 +118,15 @@ func TestOnlyWorkThatMayBeTheClientsCounts(t *testing.T) {
 			{name: "a", service: "migrate", oneOff: "True"}, {name: "y", service: "db", oneOff: "False"}, {name: "z", service: "tests", oneOff: "True"},
 		}},
 		"compose up": {ComposeUp, "", false, []box{
-			{name: "a", service: "web"}, {name: "b", service: "db", madeBefore: true}, {name: "x", service: "proxy"}, {name: "y"}, {name: "z", service: "db", startedBefore: true},
+			{name: "a", service: "web"},
+			{name: "b", service: "db", madeBefore: true},
+			{name: "c", service: "hidden"},
+			{name: "x", project: "other", service: "proxy"},
+			{name: "y"},
+			{name: "z", project: "other", service: "db", startedBefore: true},
+		}},
+		"compose up waits for a dependency": {ComposeUp, "tests", false, []box{
+			{name: "c", service: "db"}, {name: "y", service: "tests", state: "created"}, {name: "x", project: "other", service: "proxy"},
 		}},
 	} {
 		e := newFakeEngine(t, c.isPodman)

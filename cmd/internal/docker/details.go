@@ -23,6 +23,7 @@ type Details struct {
 	}
 	Config struct {
 		StopSignal, Image                       string
+		Labels                                  map[string]string
 		AttachStdin, AttachStdout, AttachStderr bool
 	}
 	HostConfig struct {
@@ -44,6 +45,9 @@ type Details struct {
 func (d *Details) Runs() bool {
 	return d.Running || d.State.Running || d.State.Paused || d.State.Restarting || d.State.Status == "stopping"
 }
+
+// IsService reports whether Compose has made the container for a service.
+func (d *Details) IsService() bool { return d.Config.Labels[serviceLabel] != "" }
 
 // HasPolicy reports whether the container has a restart policy.
 func (d *Details) HasPolicy() bool { return cmp.Or(d.HostConfig.RestartPolicy.Name, "no") != "no" }
