@@ -115,7 +115,13 @@ func TestGuideMovesAJobAndRecoversFromAFailedMove(t *testing.T) {
 	d.eventually("^$", "ps -o stat=,args= -u 4711 | grep -v ^Z; ls /run/ann/ckpt")
 
 	d.expect(0, "", "rm /run/ann/sim.log")
-	d.typeIn(move...)
+	last := len(move) - 2 // the signal, and the look at the log
+	d.typeIn(move[:last]...)
+	d.expect(0, "", "chmod 500 /run/ann/ckpt") // so that the first save fails
+	d.typeIn(move[last])
+	d.eventually(`(?is)permission denied.*\nstep \d+ on w1\n`, "cat /run/ann/sim.log")
+	d.expect(0, "", "chmod 700 /run/ann/ckpt")
+	d.typeIn(move[last:]...)
 	d.expectAllSteps("w2")
 }
 

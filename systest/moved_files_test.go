@@ -45,7 +45,7 @@ func TestLockctlLeavesRootsJobWithCheckpointsToItsLockersh(t *testing.T) {
 	j.startJob(a, lockersh, "--lock", "job1", "--checkpoint", t.TempDir(), "--checkpoint-trust", "--", "sh", "job")
 	j.awaitProgress()
 	for _, mode := range []string{"--run", "--suspend"} {
-		j.wantRefused(a, "send TERM", lockctl, "checkpoint", "--lock", "job1", mode, "--file", j.file("job.ckpt"))
+		j.wantRefused(a, "send signal 41", lockctl, "checkpoint", "--lock", "job1", mode, "--file", j.file("job.ckpt"))
 	}
 	j.awaitProgress()
 	must(t, os.WriteFile(j.file("stop"), nil, 0o644))

@@ -72,7 +72,7 @@ func TestDrainNamesTheJobsThatLoseWork(t *testing.T) {
 		return
 	}
 	// A job with an open TCP connection cannot be saved.
-	const job = `lockersh --lock unsaved --preemptible --checkpoint ckpt --checkpoint-every 1 -- python3 -c 'import os, socket, time
+	const job = `lockersh --lock unsaved --preemptible --min-run 0 --checkpoint ckpt --checkpoint-every 1 -- python3 -c 'import os, socket, time
 server = socket.create_server(("127.0.0.1", 0)); client = socket.create_connection(server.getsockname())
 print("begins", flush=True)
 while not os.path.exists("end"): time.sleep(0.05)'`
@@ -82,12 +82,14 @@ while not os.path.exists("end"): time.sleep(0.05)'`
 	d.eventually("gives way", asAnn("w1", "lockctl why plain"))
 	d.expect(0, "", startAsAnn("w2", "w2", job))
 	d.eventually(`"ticket"`, onHost("lock1", "lockctl locks --json unsaved"))
-	d.expect(0, "(?s)Cannot be saved.*: unsaved, .*there is no good one yet", onHost("lock1", "lockctl drain w1 --move --wait >/run/drain 2>&1; cat /run/drain"))
+	d.expect(0, "(?s)Cannot be saved, and runs on.*: unsaved, .*there is no good one yet", onHost("lock1", "lockctl drain w1 --move >/run/drain 2>&1; cat /run/drain"))
 	d.expect(0, "Is ended without a checkpoint: plain, ", "cat /run/drain")
+	d.eventually("runs on, because it could not be saved", "cat /run/ann/w1.log")
+	d.expect(0, "", asAnn("w2", "lockersh --lock unsaved --priority 1 true"))
 	d.expect(0, "next run of the command starts from the beginning", "cat /run/ann/w1.log")
 	d.eventually("begins", "cat /run/ann/w2.log")
 	d.expect(0, "", "touch /run/ann/end")
 	d.eventually("status 0\n", "cat /run/ann/w2.log")
-	d.eventually("drained by", asAnn("w2", "lockctl history unsaved"))
+	d.eventually("drained by", asAnn("w2", "lockctl history plain"))
 	d.expect(1, "^0\n$", asAnn("w2", "lockctl history unsaved | grep -c continued"))
 }

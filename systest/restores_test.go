@@ -159,45 +159,37 @@ stat -c %a object secret; cat <&6
 }
 
 // The job's regular checkpoints have worked, and only the drain finds out that it has got a worker outside its tree.
-func TestDrainNamesOrKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
+func TestDrainKeepsAJobWhoseLastCheckpointFails(t *testing.T) {
 	d := newUserHosts(t, "w1")
 	if d == nil {
 		return
 	}
-	start := func(job string) {
-		agrees := " --preemptible"
-		if job == "stays" {
-			agrees = ""
-		}
-		d.expect(0, "", startAsAnn("w1", job, "lockersh --lock "+job+agrees+" --checkpoint ckpt --checkpoint-every 5m -- sh -c 'cr_checkpoint --self unused; ({ echo works; "+
-			untilFile(job+".calm")+"; } &); "+untilFile(job+".end")+"'"))
+	start := func(job, options, first string) {
+		d.expect(0, "", startAsAnn("w1", job, "lockersh --lock "+job+" "+options+" --checkpoint ckpt --checkpoint-every 5m -- sh -c 'cr_checkpoint --self unused; ({ "+
+			untilFile(job+".calm")+"; } &); "+first+"; echo works; "+untilFile(job+".end")+"'"))
 		d.eventually("works\n", "cat /run/ann/"+job+".log")
 	}
-	for _, job := range []string{"recovers", "finishes", "loses"} {
-		start(job)
-	}
+	start("recovers", "--preemptible", ":")
+	start("finishes", "--preemptible", ":")
+	start("stays", "", ":")
 	const cost, cause = `the work of \S+ since its last good checkpoint(?:, or all if [a-z ]+)?: `, `, .*parent has ended.*"sh" \(\d+\)`
-	d.expect(64, "needs --move", onHost("lock1", "lockctl drain w1 --keep-unsaved"))
-	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait </dev/null >/run/drain 2>&1 &"))
+	d.expect(0, "", onHost("lock1", "lockctl drain w1 --move --wait </dev/null >/run/drain 2>&1 &"))
 	d.eventually("(?s:.*(?-s:Cannot be saved, and runs on; its end would cost "+cost+`\w+`+cause+")){3}", "cat /run/drain")
-	d.expect(0, `"warning_kind": "unsaved"`, onHost("lock1", "lockctl locks --json loses"))
+	d.expect(0, `"warning_kind": "unsaved"`, onHost("lock1", "lockctl locks --json recovers"))
 
-	d.expect(0, "", "cd /run/ann; touch finishes.calm finishes.end recovers.calm")
-	d.eventually("runs on, because it could not be saved\n(?s:.*)status 0\n", "cat /run/ann/finishes.log")
-	d.eventually(`"verdict":"succeeded"`, onHost("lock1", "lockctl history --json finishes"))
+	d.expect(0, "", "cd /run/ann; touch finishes.calm finishes.end stays.calm stays.end recovers.calm")
+	for _, job := range []string{"finishes", "stays"} {
+		d.eventually("runs on, because it could not be saved\n(?s:.*)status 0\n", "cat /run/ann/"+job+".log")
+		d.eventually(`"verdict":"succeeded"`, onHost("lock1", "lockctl history --json "+job))
+	}
 
+	// A second drain saves the job that has calmed down, and names one that exits in place of its checkpoint. Scripts may still have the option.
 	d.expect(0, "", onHost("lock1", "lockctl resume --node w1"))
-	start("surprises")
-	d.expect(0, "and loses "+cost+"loses"+cause+"(?s:.*)Was saved after all: recovers", onHost("lock1", "lockctl drain w1 --move --wait >/run/plain 2>&1; cat /run/plain"))
-	d.expect(0, "loses "+cost+"surprises", "cat /run/plain")
-	d.expect(0, "^loses.log\nsurprises.log\n$", "cd /run/ann; grep -l 'gets SIGTERM' *.log")
-
-	// A job without --preemptible needs no option of the drain.
-	d.expect(0, "", onHost("lock1", "lockctl resume --node w1"))
-	start("stays")
-	d.expect(0, "Cannot be saved, and runs on; its end would cost "+cost+"stays", onHost("lock1", "lockctl drain w1 --move 2>&1"))
-	d.expect(0, "", "cd /run/ann; touch stays.calm stays.end")
-	d.eventually("runs on, because it could not be saved\n(?s:.*)status 0\n", "cat /run/ann/stays.log")
+	start("quits", "", `touch quits.calm; trap "exit 3" 41`)
+	d.eventually(`"checkpoint_unix_ms":`, onHost("lock1", "lockctl locks --json quits"))
+	d.expect(0, "status 3, without a last checkpoint.* loses "+cost+"quits", onHost("lock1", "lockctl drain w1 --move --keep-unsaved --wait >/run/second 2>&1; cat /run/second"))
+	d.expect(0, "Is saved, .*: recovers", "cat /run/second")
+	d.expect(1, "^$", "cd /run/ann; grep -l 'gets SIGTERM' *.log")
 }
 
 // The job is saved between a close and a rename, and continues from there after its next step. Later, it meets an upgrade.

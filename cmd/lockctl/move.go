@@ -16,19 +16,17 @@ import (
 // departures follows the jobs of a drained host until their last checkpoints have succeeded or failed.
 type departures struct {
 	*program
-	keepUnsaved bool
-	asked       time.Time       // when the command began
-	saving      []api.Hold      // as they were last seen
-	named       map[uint64]bool // the fences whose loss was announced
-	arrivals    []*arrival      // the saved jobs whose fate is open
-	stranded    int             // how many jobs have failed to continue, or have an unknown fate
+	asked    time.Time  // when the command began
+	saving   []api.Hold // as they were last seen
+	arrivals []*arrival // the saved jobs whose fate is open
+	stranded int        // how many jobs have failed to continue, or have an unknown fate
 }
 
 // moveJobs asks the jobs of a drained host to give way, and names those that lose work. With wait, it also
 // names those that stay, waits for the end of all, and tells what has become of the saved ones.
-func (p *program) moveJobs(ctx context.Context, drain api.Pause, keepUnsaved, wait bool) error {
-	d := &departures{program: p, keepUnsaved: keepUnsaved, asked: time.Now(), named: map[uint64]bool{}}
-	t, err := ask(ctx, p, with((*admin.Client).VacateWith, api.VacateRequest{Scope: drain.Scope, Name: drain.Name, KeepUnsaved: keepUnsaved}))
+func (p *program) moveJobs(ctx context.Context, drain api.Pause, wait bool) error {
+	d := &departures{program: p, asked: time.Now()}
+	t, err := ask(ctx, p, with((*admin.Client).VacateWith, api.VacateRequest{Scope: drain.Scope, Name: drain.Name, KeepUnsaved: true}))
 	if err != nil {
 		return fmt.Errorf("the host is drained, but its jobs were not asked to give way: %w", err)
 	}
@@ -82,10 +80,6 @@ func (d *departures) follow(h api.Hold) {
 		return
 	}
 	d.saving = append(d.saving, h)
-	if isUnsaved(h) && h.Preemptible && !d.keepUnsaved && !d.named[h.Fence] {
-		d.named[h.Fence] = true
-		d.name(h, "Cannot be saved, and loses "+unsavedWork(h))
-	}
 }
 
 // update reports what has become of the jobs since the last look.
@@ -126,10 +120,7 @@ func (d *departures) judgeEnded(ctx context.Context, h api.Hold) {
 		d.stranded++
 	}
 	switch {
-	case saved && d.named[h.Fence]:
-		h.Warning = ""
-		d.name(h, "Was saved after all")
-	case saved, r.NotRun, d.named[h.Fence]:
+	case saved, r.NotRun:
 	case r.Status == nil:
 		d.name(h, "Has reported no last checkpoint, and may lose "+unseenLoss(h))
 	default:

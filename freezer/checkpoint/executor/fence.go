@@ -20,7 +20,7 @@ func checkNotSelfSaving(pid int) error {
 	for p, err := parentOf(pid); err == nil; p, err = parentOf(p) {
 		job, _ := runnersJob(p)
 		if job.Dir != "" {
-			return errors.New("the job belongs to a lockersh --checkpoint, which saves it itself: to move it, send TERM to that lockersh, or use lockctl drain --move")
+			return errors.New("the job belongs to a lockersh --checkpoint, which saves it itself: to move it, send signal 41 to that lockersh, or use lockctl drain --move")
 		}
 	}
 	return nil
@@ -37,7 +37,7 @@ func fenceFile(pid int) (path string, err error) {
 			path = p
 		} else if ok && batch.InUserDir(p) {
 			// Root would have to lock and write a file that the user controls.
-			return "", errors.New("the job belongs to an ordinary user's lockersh --checkpoint, which saves it itself: to move it, send TERM to that lockersh")
+			return "", errors.New("the job belongs to an ordinary user's lockersh --checkpoint, which saves it itself: to move it, send signal 41 to that lockersh")
 		}
 	}
 	return path, nil

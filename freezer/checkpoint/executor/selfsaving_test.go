@@ -33,7 +33,7 @@ func TestEachProcessOfAJobWithCheckpointsIsLeftToItsLockersh(t *testing.T) {
 		testwait.Until(t, "the job's processes", func() bool { return len(maps.Collect(procfs.Below(c.Process.Pid))) == 2 })
 		for pid := range procfs.Below(c.Process.Pid) {
 			err := checkNotSelfSaving(pid)
-			if refused := err != nil && strings.Contains(err.Error(), "send TERM"); refused != want {
+			if refused := err != nil && strings.Contains(err.Error(), "send signal 41"); refused != want {
 				t.Errorf("%s: got the error %v, want a refusal: %v", options, err, want)
 			}
 		}
