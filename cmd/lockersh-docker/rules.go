@@ -116,7 +116,8 @@ func (r role) after(i interest, running, followed bool) role {
 // belongs reports whether a container is part of the job. all stands for --docker=all.
 func (r role) belongs(all bool) bool {
 	jobWaitsForIt := r == attached || r == awaited
-	return jobWaitsForIt || r == dependency || r == detached && all
+	endsWithCancelledJob := r == dependency || r == detached && all
+	return jobWaitsForIt || endsWithCancelledJob
 }
 
 // runsOn reports whether a container of the job is left alone if the job ends by itself. Compose leaves the database of
