@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -26,9 +25,6 @@ func TestNoJobOrHookCanInheritATimerSlack(t *testing.T) {
 	run := must1(os.MkdirTemp("/dev/shm", "lockerd-"))(t)
 	t.Cleanup(func() { os.RemoveAll(run) })
 	usual, plain := slackOf("self"), "1000000"
-	if runtime.GOMAXPROCS(0) == 1 {
-		plain = usual
-	}
 	for _, c := range []struct {
 		args []string
 		want string

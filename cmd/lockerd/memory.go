@@ -65,12 +65,16 @@ func growthOf(live uint64) int {
 	return int(max(100*minHeadroom, small*minGrowth+(live-small)*largeGrowth) / live)
 }
 
-// paceCollector adapts the percentage of GOGC to the heap, now and after every collection.
-func paceCollector(was int) {
+// liveMemory returns the bytes of heap and stacks that the latest collection has kept.
+func liveMemory() uint64 {
 	sizes := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}}
 	metrics.Read(sizes)
-	live := max(sizes[0].Value.Uint64()+sizes[1].Value.Uint64(), smallestHeap)
-	percent := growthOf(live)
+	return sizes[0].Value.Uint64() + sizes[1].Value.Uint64()
+}
+
+// paceCollector adapts the percentage of GOGC to the heap, now and after every collection.
+func paceCollector(was int) {
+	percent := growthOf(max(liveMemory(), smallestHeap))
 	if percent != was { // a change stops the world
 		debug.SetGCPercent(percent)
 	}
