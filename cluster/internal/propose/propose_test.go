@@ -141,10 +141,11 @@ func TestReleasePassesABacklogButNoDisconnection(t *testing.T) {
 // lenient returns a configuration that accepts every command, and has no log.
 func lenient() Config {
 	return Config{
-		WallClock: time.Now,
-		Refuse:    func(schema.Command) (string, bool) { return "", false },
-		Prepare:   func([]byte) error { return nil },
-		Answered:  func([]schema.Result) {},
+		WallClock:  time.Now,
+		Refuse:     func(schema.Command) (string, bool) { return "", false },
+		Prepare:    func([]byte) error { return nil },
+		Answered:   func([]schema.Result) {},
+		HasWaiters: func(lock string) bool { return lock == "queued" },
 	}
 }
 
@@ -210,4 +211,48 @@ func TestTimeInTheLeadersQueueAddsToTheAgeOfARequest(t *testing.T) {
 			t.Errorf("got %+v, %v; want an age of 3007 ms", e, err)
 		}
 	})
+}
+
+func TestCommandThatCanWaitSharesTheNextEntry(t *testing.T) {
+	const gap = queueWait / 4
+	joins, renews := schema.Acquire{Owner: "amy", Locks: []string{"queued"}, Block: true}, schema.RenewHolds{}
+	free, tries, shares, either := joins, joins, joins, joins
+	free.Locks, tries.Block, shares.Mode, either.Locks = []string{"free"}, false, schema.Shared, []string{"queued", "free"}
+	release := schema.Release{Fence: 1}
+	for name, c := range map[string]struct {
+		commands []schema.Command // a gap apart
+		entries  []time.Duration
+	}{
+		"a handover":                     {[]schema.Command{joins, release}, []time.Duration{gap}},
+		"no release comes":               {[]schema.Command{joins, joins, joins}, []time.Duration{queueWait}},
+		"a renewal":                      {[]schema.Command{renews}, []time.Duration{RoutineWait}},
+		"a waiter after a renewal":       {[]schema.Command{renews, joins}, []time.Duration{gap + queueWait}},
+		"a renewal after a waiter":       {[]schema.Command{joins, renews}, []time.Duration{queueWait}},
+		"a renewal after a handover":     {[]schema.Command{joins, release, renews}, []time.Duration{gap, 2*gap + RoutineWait}},
+		"requests that may get the lock": {[]schema.Command{free, tries, shares, either}, []time.Duration{0, gap, 2 * gap, 3 * gap}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg, began, written := withTable(t, 0), time.Now(), make(chan time.Duration, 8)
+			apply := cfg.Apply
+			cfg.Apply = func(entry []byte, timeout time.Duration) raft.ApplyFuture {
+				written <- time.Since(began)
+				return apply(entry, timeout)
+			}
+			lead := New(cfg, 0)
+			lead.StartClock()
+			go lead.Run(t.Context())
+			for _, command := range c.commands {
+				lead.Enqueue(schema.Proposal{Command: command}, func(schema.Result, error) {})
+				time.Sleep(gap)
+			}
+			time.Sleep(time.Second)
+			var got []time.Duration
+			for range len(written) {
+				got = append(got, <-written)
+			}
+			if !slices.Equal(got, c.entries) {
+				t.Errorf("%s: got entries after %v, want %v", name, got, c.entries)
+			}
+		})
+	}
 }
