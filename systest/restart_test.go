@@ -147,7 +147,7 @@ func lockRequest(i int) string {
 }
 
 // hello connects a client of proto 2.
-func hello(t *testing.T, addr string) *wire {
+func hello(t testing.TB, addr string) *wire {
 	t.Helper()
 	w := connect(t, addr)
 	must(t, w.send("proto 2\n"))

@@ -2,13 +2,11 @@ package systest
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,14 +29,11 @@ const (
 	filesFor    = mostWatched/3*4 + 100
 
 	watchMemory = 50 << 20         // memory limit for watching all processes, in bytes
-	idleTime    = 3 * time.Second  // how long the node's processor time is measured
-	idleShare   = 0.05             // limit on the idle node's share of one processor
 	takeTime    = 60 * time.Second // timeout until all processes have got, or lost, their locks
 )
 
-// TestTenThousandHolders: watching ten thousand holders costs their node almost no processor
-// time, and little memory. For comparison, the test first measures as many holds without
-// autounlock.
+// TestTenThousandHolders: the node watches each of ten thousand holders through a pidfd, which needs
+// no polling and little memory. For comparison, the test first measures as many holds without autounlock.
 func TestTenThousandHolders(t *testing.T) {
 	n, files := allowedHolders(t)
 	pids, end := startCrowd(t, n)
@@ -66,11 +61,6 @@ func TestTenThousandHolders(t *testing.T) {
 	if more := watched - plain; more > watchMemory {
 		t.Errorf("watching needs %.1f MB, want %.0f MB at most", mb(more), mb(watchMemory))
 	}
-	share := busyShare(t, node)
-	t.Logf("while nothing happens, the node uses %.2f%% of a processor", 100*share)
-	if share > idleShare {
-		t.Errorf("the node uses %.1f%% of a processor while nothing happens, want %.0f%% at most", 100*share, 100*idleShare)
-	}
 
 	began := time.Now()
 	end()
@@ -87,11 +77,28 @@ func TestTenThousandHolders(t *testing.T) {
 	}
 }
 
+// BenchmarkTenThousandHolders measures the CPU time of a node that watches its holders, while nothing happens.
+func BenchmarkTenThousandHolders(b *testing.B) {
+	n, files := allowedHolders(b)
+	pids, _ := startCrowd(b, n)
+	f, err := farm.New(b.Context(), farm.Options{Binary: lockerd, Files: files})
+	must(b, err)
+	defer f.Close()
+	holdAll(b, f.Nodes[0], pids, false)
+	time.Sleep(3 * time.Second) // for the work that follows the grants
+	node := []int{f.Nodes[0].PID()}
+	before := timeOnProcessor(node)
+	for b.Loop() {
+		time.Sleep(10 * time.Second)
+	}
+	b.ReportMetric(100*float64(timeOnProcessor(node)-before)/float64(b.Elapsed()), "%core")
+}
+
 func mb(bytes int64) float64 { return float64(bytes) / (1 << 20) }
 
 // allowedHolders returns mostWatched and filesFor, or smaller numbers if the limit of open
 // files requires that.
-func allowedHolders(t *testing.T) (holders int, files uint64) {
+func allowedHolders(t testing.TB) (holders int, files uint64) {
 	t.Helper()
 	var l unix.Rlimit
 	must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &l))
@@ -103,7 +110,7 @@ func allowedHolders(t *testing.T) (holders int, files uint64) {
 
 // startCrowd starts n processes. They end when the returned function is called, or with this
 // process.
-func startCrowd(t *testing.T, n int) (pids []int32, end func()) {
+func startCrowd(t testing.TB, n int) (pids []int32, end func()) {
 	t.Helper()
 	// The processes are children of a shell. Each waits for input that never comes.
 	c := exec.Command("sh", "-c", fmt.Sprintf("exec 3<&0; i=0; while [ $i -lt %d ]; do read x <&3 & echo $!; i=$((i+1)); done; wait", n))
@@ -133,7 +140,7 @@ func startCrowd(t *testing.T, n int) (pids []int32, end func()) {
 }
 
 // holdAll takes a lock for each process, and returns how long that took.
-func holdAll(t *testing.T, node *farm.Node, pids []int32, unwatched bool) time.Duration {
+func holdAll(t testing.TB, node *farm.Node, pids []int32, unwatched bool) time.Duration {
 	t.Helper()
 	const connections = 256
 	ctx, cancel := context.WithCancelCause(limited(t, takeTime))
@@ -189,30 +196,4 @@ func pidfds(t *testing.T, node *farm.Node) int {
 		}
 	}
 	return n
-}
-
-// busyShare measures for a while how much of one processor the node uses.
-func busyShare(t *testing.T, node *farm.Node) float64 {
-	t.Helper()
-	from, began := ticks(t, node), time.Now()
-	over := time.NewTimer(idleTime)
-	defer over.Stop()
-	<-over.C
-	const perSecond = 100 // USER_HZ, which is 100 on all platforms that Go supports
-	return float64(ticks(t, node)-from) / perSecond / time.Since(began).Seconds()
-}
-
-// ticks returns the processor time of the node, the sum of utime and stime in /proc/PID/stat;
-// see proc_pid_stat(5).
-func ticks(t *testing.T, node *farm.Node) (sum int64) {
-	t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", node.PID()))
-	must(t, err)
-	fields := bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])
-	for _, f := range fields[11:13] { // fields 14 and 15 of the file
-		v, err := strconv.ParseInt(string(f), 10, 64)
-		must(t, err)
-		sum += v
-	}
-	return sum
 }

@@ -42,7 +42,7 @@ func newReader(c net.Conn) *bufio.Reader { return bufio.NewReaderSize(c, 256) }
 func (w *wire) CloseWrite() error { return w.Conn.(*net.TCPConn).CloseWrite() }
 
 // connect connects to addr. The connection is closed when the test ends.
-func connect(t *testing.T, addr string) *wire {
+func connect(t testing.TB, addr string) *wire {
 	t.Helper()
 	w, err := dial(addr)
 	if err != nil {
