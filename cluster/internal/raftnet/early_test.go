@@ -12,24 +12,68 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// startLeader starts the other server of f's cluster.
+func startLeader(t *testing.T, f follower, log raft.LogStore, store *raft.InmemStore) *raft.Raft {
+	snaps, conf := raft.NewInmemSnapshotStore(), raft.DefaultConfig()
+	conf.LocalID, conf.Logger = "leader", hclog.NewNullLogger()
+	both := raft.Configuration{Servers: []raft.Server{{ID: "leader", Address: "leader"}, {ID: "follower", Address: "follower"}}}
+	if err := raft.BootstrapCluster(conf, store, store, snaps, f.leader, both); err != nil {
+		t.Fatal(err)
+	}
+	leader, err := raft.NewRaft(conf, noState{}, f.leader.SendEarly(log), store, snaps, f.leader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = leader.Shutdown().Error() })
+	go func() { _ = f.leader.Serve(leader, log) }()
+	return leader
+}
+
+// watchedLog calls a function before each write.
+type watchedLog struct {
+	raft.LogStore
+	before func([]*raft.Log)
+}
+
+func (l watchedLog) StoreLogs(entries []*raft.Log) error {
+	l.before(entries)
+	return l.LogStore.StoreLogs(entries)
+}
+
+// A real write keeps the only processor, so no other goroutine runs during it.
+func TestEarlyRequestLeavesBeforeTheWriteOnOneProcessor(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		f, store := newFollower(t), raft.NewInmemStore()
+		close(f.log.goOn)
+		var early atomic.Int32
+		leader := startLeader(t, f, watchedLog{store, func(entries []*raft.Log) {
+			if f.LastIndex() >= entries[0].Index {
+				early.Add(1)
+			}
+		}}, store)
+		const entries = 100
+		time.Sleep(2 * time.Second)
+		for range entries {
+			if err := leader.Apply([]byte("command"), 0).Error(); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if got := early.Load(); got < entries/2 { // now and then, Go resumes a goroutine that has yielded before all others
+			t.Errorf("the follower had only %d of %d entries when the leader began to write them", got, entries)
+		}
+	})
+}
+
 func TestFollowerWritesWithTheLeaderButTheCommitWaitsForBoth(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // see bubble in package cluster
 	synctest.Test(t, func(t *testing.T) {
 		f := newFollower(t)
 		close(f.log.goOn)
-		store, snaps, conf := raft.NewInmemStore(), raft.NewInmemSnapshotStore(), raft.DefaultConfig()
-		conf.LocalID, conf.Logger = "leader", hclog.NewNullLogger()
-		both := raft.Configuration{Servers: []raft.Server{{ID: "leader", Address: "leader"}, {ID: "follower", Address: "follower"}}}
-		if err := raft.BootstrapCluster(conf, store, store, snaps, f.leader, both); err != nil {
-			t.Fatal(err)
-		}
+		store := raft.NewInmemStore()
 		log := stalledLog{store, make(chan struct{})}
-		leader, err := raft.NewRaft(conf, noState{}, f.leader.SendEarly(log), store, snaps, f.leader)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = leader.Shutdown().Error() }()
-		go func() { _ = f.leader.Serve(leader, log) }()
+		leader := startLeader(t, f, log, store)
 		log.goOn <- struct{}{} // the first entry of the term
 		time.Sleep(time.Second)
 
