@@ -106,6 +106,9 @@ func Identify(p Process) (Process, error) {
 
 // Stopped reports whether a process of this host is certainly stopped by a signal now.
 func Stopped(p Process) bool {
+	if isKnownToRun(p.PID) { // the usual case at each handover
+		return false
+	}
 	st, ok := readStat(p.PID)
 	return ok && st.stopped && !p.ofAnotherBoot() && p.compare(st) == nil
 }

@@ -86,3 +86,6 @@ var bootID = sync.OnceValue(bsdproc.Boot)
 // not known. The name is different on every machine. So a node can compare names to find
 // out whether it can watch our processes.
 func Here() string { return bootID() }
+
+// isKnownToRun saves nothing here, because readStat makes a single call.
+func isKnownToRun(int32) bool { return false }

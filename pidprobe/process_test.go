@@ -318,3 +318,18 @@ func testSignal(t *testing.T) {
 		t.Errorf("signal to a reaped process: got %v, want %v", err, ErrDead)
 	}
 }
+
+func TestOnlyTheNamedProcessIsStoppedUntilItContinues(t *testing.T) {
+	c := start(t, "/bin/sh", "-c", "read -r _")
+	p := c.lookup()
+	if Stopped(p) {
+		t.Error("a running process counts as stopped")
+	}
+	_ = c.cmd.Process.Signal(unix.SIGSTOP)
+	testwait.Until(t, "the process to stop", func() bool { return Stopped(p) })
+	if earlier := (Process{PID: p.PID, Start: p.Start - 100}); p.Start > 100 && Stopped(earlier) {
+		t.Error("an earlier process with the same pid counts as stopped")
+	}
+	_ = c.cmd.Process.Signal(unix.SIGCONT)
+	testwait.Until(t, "the process to continue", func() bool { return !Stopped(p) })
+}

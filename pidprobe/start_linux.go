@@ -46,6 +46,12 @@ func readStat(pid int32) (stat, bool) {
 	return stat{start: procfs.Unshift(st.Start, shift), rounded: shift%procfs.Tick != 0, dead: st.Ended(), stopped: st.State == 'T'}, true
 }
 
+// isKnownToRun reports whether the process with this pid is not stopped. It reads one file, where readStat reads three.
+func isKnownToRun(pid int32) bool {
+	st, err := procfs.Read(int(pid))
+	return err == nil && st.State != 'T'
+}
+
 // verify checks the start time of the process that has p's pid now. The result is nil if that is p, or if
 // p.Start is not known. It is [ErrDead] if that is certainly another process, and otherwise a doubt.
 //
