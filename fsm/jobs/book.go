@@ -254,9 +254,10 @@ func (rs *Book) get(id schema.JobID) Result {
 	return *j
 }
 
+// put adds a result before it removes the former one. Otherwise each run would delete its maps, and make them anew.
 func (rs *Book) put(j Result) {
-	rs.remove(j.JobID)
 	if !j.IsSummary() && j.Failure == nil {
+		rs.remove(j.JobID)
 		return
 	}
 	if rs.byLock == nil {
@@ -265,9 +266,15 @@ func (rs *Book) put(j Result) {
 	if rs.byLock[j.Lock] == nil {
 		rs.byLock[j.Lock] = make(map[schema.JobID]*Result, 1)
 	}
-	rs.byLock[j.Lock][j.JobID] = &j
+	ofLock := rs.byLock[j.Lock]
+	former := ofLock[j.JobID]
+	ofLock[j.JobID] = &j
 	rs.size += j.size()
 	rs.link(&j)
+	if former != nil {
+		rs.size -= former.size()
+		rs.unlink(former)
+	}
 }
 
 func (rs *Book) remove(id schema.JobID) {

@@ -32,7 +32,7 @@ func TestAnswersAndEventsSurviveTheWire(t *testing.T) {
 			t.Errorf("cut after %d bytes: got error %v, want %v", cut, err, ErrGarbage)
 		}
 	}
-	if _, err := DecodeEvents([]byte("garbage")); !errors.Is(err, ErrGarbage) {
+	if err := WithEvents([]byte("garbage"), nil); !errors.Is(err, ErrGarbage) {
 		t.Errorf("events: got error %v, want %v", err, ErrGarbage)
 	}
 }
