@@ -52,6 +52,7 @@ func TestSimulatedServersLimitAgents(t *testing.T) {
 			schema.RevokeToken{ID: 1},
 			schema.ListToken{ID: 1, Name: "ann", Role: "admin", Key: "k", Expires: 1},
 			schema.Reopen{Last: true},
+			schema.Settle{Fence: 300, Reverted: true},
 			schema.NodeGone{Node: w2.pending.Incarnation()},
 			schema.Pause{Scope: schema.ScopeHost, Name: "elsewhere"},
 			schema.Vacate{Host: "elsewhere", By: "root"},

@@ -125,6 +125,7 @@
 //	members.go, remove.go, transfer.go adding and removing servers, changing the leader
 //	admin.go, lag.go                   code that remove.go and transfer.go share
 //	rivals.go                          a second cluster in the place of this one
+//	reverted.go                        servers that have gone back in time
 //	format.go                          switching to a newer format after all nodes are upgraded
 //	status.go, health.go, consult.go   a node's status
 //	backups.go, backup                 copies of the table
@@ -177,6 +178,7 @@
 //     its removal only after it is out of Raft's configuration.
 //   - A restored or recovered cluster has a new id. No server of the lost one can join it with its
 //     old data.
+//   - If an agent has seen a fence that the table lacked, the table settles before that agent is admitted.
 //   - Any error in reading or writing Raft's log stops the node. A server that cannot trust its
 //     log must not vote.
 //   - Only administrators can give orders and change the cluster: see package access.

@@ -67,6 +67,9 @@ func (srv *server) Admit(conn net.Conn, hello peerwire.Hello) peerwire.Welcome {
 		w.Error, w.Removed = ErrRemoved.Error(), true
 	default:
 		srv.refused.forget(transport.Excerpt(hello.Name))
+		if hello.Cluster == w.Cluster {
+			srv.hearWitness(hello)
+		}
 	}
 	return w
 }

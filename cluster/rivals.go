@@ -149,7 +149,7 @@ func (srv *server) settleForFormer(lead *leaderTerm) {
 func (srv *server) watchFormer() {
 	srv.settleForFormer(srv.router.leading.Load())
 	var settling bool
-	srv.replica.View(func(m *fsm.View) { settling = m.Settled() != 0 })
+	srv.replica.View(func(m *fsm.View) { settling = m.Settled() != 0 && !m.Reverted() })
 	if settling && !srv.callers.reported && !datadir.IsSuccessor(srv.self.clusterID()) {
 		srv.callers.reported = true
 		srv.log.Warn("nodes or jobs of a former cluster have called this new one, which does not know their locks, so it grants nothing for a minute: end those jobs, or use lockctl pause to hold back grants for longer", "nodes", len(srv.formerNodes()))

@@ -170,6 +170,8 @@ func TestCheckFindsDamagedTables(t *testing.T) {
 		}},
 		{"I20: there are too many pauses", func(m *Machine) { m.pauses = make(schema.Pauses, schema.MaxPrefixes+1) }},
 		{"I20: the table should have settled", func(m *Machine) { m.format, m.settled = schema.FormatPauses, m.now }},
+		{"I20: the table counts as reverted", func(m *Machine) { m.reverted = true }},
+		{"I20: the queues stand still", func(m *Machine) { m.returnBy = m.now + 1 }},
 		{"I20: a counter is below the floor", func(m *Machine) { m.format, m.floor = schema.FormatPauses, 1<<30 }},
 		{"I12: queue number 1: set aside is", func(m *Machine) { wait(m, 1).setAside() }},
 		{"I7: fence 1 should have ended", func(m *Machine) { m.now = 111 }},

@@ -12,6 +12,7 @@
 //	search_test.go             the seeds, the goals that they must reach, and the summary
 //	search_commands_test.go    the commands of the table that are goals, and the others
 //	search_stories_test.go     the stored stories that reach rare goals
+//	revert_test.go             a search of its own, in which the only server restarts or goes back in time
 //	repeat_test.go             what makes a seed repeat exactly
 //	plan_test.go               the generator: a seed gives a plan, which can be printed, read and shortened
 //	plan_options_test.go       the options of jobs

@@ -234,7 +234,21 @@ type NodeGone struct{ Node Incarnation }
 // NodesAway says that incarnations are disconnected from the leader. Until they are connected
 // again, their waiters are granted nothing, since nobody could tell the clients. The waiters
 // keep their queue numbers, and other waiters pass them.
-type NodesAway struct{ Nodes []Incarnation }
+type NodesAway struct {
+	Nodes []Incarnation
+
+	// Restarted says that the only server has restarted, so no node could stay connected. All queues then stand still until
+	// the waiters of disconnected nodes are back, but at most for [RestartTime]. It needs [FormatRestarted].
+	Restarted bool
+}
+
+const (
+	// FormatRestarted is the first format with NodesAway.Restarted.
+	FormatRestarted = 17
+
+	// RestartTime leaves room for several attempts. Agents and clients try to connect about once a second.
+	RestartTime = Millis(5000)
+)
 
 // NodesBack says that incarnations are connected again. Any proposal of a disconnected
 // incarnation has the same effect.
@@ -298,7 +312,12 @@ func (NodeJoin) kind() byte { return kindNodeJoin }
 
 func (NodeGone) kind() byte { return kindNodeGone }
 
-func (NodesAway) kind() byte { return kindNodesAway }
+func (c NodesAway) kind() byte {
+	if c.Restarted {
+		return kindNodesAwayRestarted
+	}
+	return kindNodesAway
+}
 
 func (NodesBack) kind() byte { return kindNodesBack }
 

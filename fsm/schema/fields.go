@@ -28,6 +28,7 @@ func (c *NodeGone) fields(f *wire.Fields) {
 
 func (c *NodesAway) fields(f *wire.Fields) {
 	numbersField(f, &c.Nodes)
+	f.ByKind(kindNodesAwayRestarted, &c.Restarted)
 }
 
 func (c *NodesBack) fields(f *wire.Fields) {
@@ -206,6 +207,7 @@ func (c *Unsure) fields(f *wire.Fields) {
 
 func (c *Settle) fields(f *wire.Fields) {
 	wire.NumberField(f, &c.Fence)
+	f.ByKind(kindSettleReverted, &c.Reverted)
 }
 
 func (c *NoteOutside) fields(f *wire.Fields) {

@@ -14,15 +14,37 @@ import (
 // that cluster's place without its data, and jobs may run under locks that it does not know. The table then
 // does what fsm.Machine.Recover does for such jobs: it grants nothing for a minute, and lifts its fences above
 // those of the former cluster. That happens at most once: see fsm.View.MaySettle. Settle needs format 8.
+//
+// With Reverted, the leader has found that an agent knows a number which the table had not given out. The servers
+// have gone back in time, so the table does all that fsm.Machine.Recover does, whatever its age. That needs [FormatReverted].
 type Settle struct {
-	Fence Fence // of the holder, or 0 for a node; a fence that this table has given out shows nothing
+	Fence    Fence // of the holder, or 0 for a node; a fence that this table has given out shows nothing
+	Reverted bool  // Fence is the highest fence or incarnation that an agent has seen
 }
 
-func (Settle) kind() byte { return kindSettle }
+func (c Settle) kind() byte {
+	if c.Reverted {
+		return kindSettleReverted
+	}
+	return kindSettle
+}
+
+func (c Settle) validateReverted() error {
+	if c.Fence > MaxSeen {
+		return errors.New("no cluster has given out such a fence")
+	}
+	return nil
+}
 
 const (
 	// FormatSettle is the first format with [Settle].
 	FormatSettle = 8
+
+	// FormatReverted is the first format with Settle.Reverted.
+	FormatReverted = 17
+
+	// MaxSeen is the highest number that a recovery can derive from the clock. It keeps a false report from using up the fences.
+	MaxSeen = Fence(1 << 52)
 
 	// SettleTime is how long the table grants nothing after a recovery or a [Settle].
 	SettleTime = Millis(60_000)

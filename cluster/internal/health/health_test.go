@@ -141,6 +141,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"wait", api.Warning, "no holder of the same job", func(f *Facts) { f.Table.Waited, f.Table.Oldest.Request.Standby = 4_000_000, true }},
 		{"elsewhere", api.Warning, "the last number still applies (pools: 2) / lockctl slots marks them", func(f *Facts) { f.Table.OverdueReports = 2 }},
 		{"settle", api.Notice, "nothing for 42s more", func(f *Facts) { f.Table.Settled = f.Table.Now + 42_000 }},
+		{"settle", api.Warning, "gone back in time", func(f *Facts) { f.Table.Settled, f.Table.Reverted = f.Table.Now+42_000, true }},
 		{"drain", api.Warning, "gets no locks: w1 / to let it work, run lockctl resume --node w1;", func(f *Facts) { f.Table.InheritedDrains = []string{"w1"} }},
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(schema.Pauses, 1) }},
 		{"silent-host", api.Warning, "lockctl forget 'n 7'", func(f *Facts) { f.Hosts = []api.Host{{Name: "n 7", State: api.HostSilent, Holds: 2}} }},

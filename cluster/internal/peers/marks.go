@@ -1,6 +1,9 @@
 package peers
 
-import "github.com/lockerd/lockerd/cluster/internal/peerwire"
+import (
+	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm/schema"
+)
 
 // An agent misses events if its connection breaks, or if the leader dies before it has sent them. Marks
 // show whether that has happened, so that an election makes only those agents compare their holds with the table.
@@ -29,6 +32,13 @@ func (ps *Set) SetLeading(leads bool) {
 	}
 }
 
+// NoteFence notes the table's last fence at the start of a term. Push keeps it up to date.
+func (ps *Set) NoteFence(f schema.Fence) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.fence = max(ps.fence, f)
+}
+
 // SkipTo notes that a snapshot has replaced the entries up to index.
 func (ps *Set) SkipTo(index uint64) {
 	ps.mu.Lock()
@@ -44,7 +54,7 @@ func (ps *Set) addMark(p *Peer) {
 	if !ps.leads || !p.Hello.Marks {
 		return
 	}
-	m := peerwire.Mark{Index: ps.index, Last: p.marks.last}
+	m := peerwire.Mark{Index: ps.index, Last: p.marks.last, Fence: ps.fence}
 	if ps.byIncarnation[p.inc] == p {
 		m.Node, m.LastOfNode = p.inc, max(p.marks.last, p.marks.known)
 	}

@@ -62,8 +62,9 @@ type Set struct {
 	silences      int                              // how often Peer.silent has changed
 	closed        bool
 
-	leads bool   // events and marks are sent: see SetLeading
-	index uint64 // the last log entry whose events are in the marks of the peers
+	leads bool         // events and marks are sent: see SetLeading
+	index uint64       // the last log entry whose events are in the marks of the peers
+	fence schema.Fence // the highest that was granted, for the marks
 
 	rush rush
 }
@@ -208,6 +209,11 @@ func (ps *Set) Push(index uint64, events []schema.Event) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.index = index
+	for i := range events {
+		if events[i].Kind == schema.EventGranted {
+			ps.fence = max(ps.fence, events[i].Fence)
+		}
+	}
 	if len(events) == 0 || len(ps.byIncarnation)+len(ps.byPlace) == 0 {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // MaxMark is the largest size of an encoded Mark, in bytes.
-const MaxMark = 4 * binary.MaxVarintLen64
+const MaxMark = 5 * binary.MaxVarintLen64
 
 // Mark tells an agent which log entries had no events for it: see package peers.
 type Mark struct {
@@ -18,11 +18,13 @@ type Mark struct {
 	// zero if the server does not know the agent's incarnation.
 	Node       schema.Incarnation
 	LastOfNode uint64
+
+	Fence schema.Fence // the highest that the cluster has given out; a leader of format 16 omits it
 }
 
 // Append appends the payload of a FrameMark.
 func (m Mark) Append(dst []byte) []byte {
-	for _, n := range [...]uint64{m.Index, m.Last, uint64(m.Node), m.LastOfNode} {
+	for _, n := range [...]uint64{m.Index, m.Last, uint64(m.Node), m.LastOfNode, uint64(m.Fence)} {
 		dst = binary.AppendUvarint(dst, n)
 	}
 	return dst
@@ -36,5 +38,7 @@ func DecodeMark(b []byte) (m Mark, err error) {
 			return Mark{}, err
 		}
 	}
+	fence, _ := binary.Uvarint(b) // 0 if there is none
+	m.Fence = schema.Fence(fence)
 	return m, nil
 }

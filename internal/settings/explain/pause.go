@@ -32,7 +32,7 @@ func reasonOf(v api.Pause) string {
 }
 
 func settling(p *api.Pauses) string {
-	return "the cluster replaces a lost one, and grants nothing for another " + Duration(p.SettleMS)
+	return "the cluster replaces a lost one or has gone back in time, and grants nothing for another " + Duration(p.SettleMS)
 }
 
 // GrantStop describes the first stop of all grants of a lock, or returns "". The drains of the waiters' hosts do not count.
