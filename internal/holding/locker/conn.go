@@ -29,20 +29,19 @@ const (
 // Probing after a third of that time allows for some lost packets.
 const serverProbe = transport.ServerSilence / 3
 
-// conn is a connection to one server. Its reader goroutine ends when close is called or the
-// connection ends.
+// conn is a connection to one server. The goroutine that waits for a reply reads it.
 type conn struct {
 	nc      net.Conn
 	at      endpoint
-	proto   int                  // protocol version, 1 or 2; 0 until the server's first reply shows it
-	replies chan transport.Reply // closed when the reader has ended; err is the reason
-	err     error
+	proto   int // protocol version, 1 or 2; 0 until the server's first reply shows it
+	in      reader
+	replies *transport.ReplyReader // reads from in
+	err     error                  // why nothing more can be read
 	// unansweredRenewals counts the RENEW requests that hold.watchConn has sent, and that the
 	// server has not answered yet. A later request on this connection skips their answers.
 	unansweredRenewals int
 	release            func()      // called by close; may be nil
 	idle               *time.Timer // closes the connection; see Locker.keepIdle
-	alarm              alarm       // wakes next for its deadline, and for overdue
 	out                []byte      // buffer for encoding requests
 	overdue            overdue
 	justAnswered       bool   // features has just arrived, and nothing has been sent since
@@ -59,12 +58,24 @@ func dial(ctx context.Context, at endpoint, o *Options) (*conn, error) {
 	if err != nil {
 		return nil, &againError{err}
 	}
-	return newConn(nc, at), nil
+	c := newConn(nc, at)
+	if o.Dial != nil && !isSocket(nc) {
+		c.in.source = startPump(nc)
+	}
+	return c, nil
+}
+
+func isSocket(nc net.Conn) bool {
+	switch nc.(type) {
+	case *net.TCPConn, *net.UnixConn:
+		return true
+	}
+	return false
 }
 
 func newConn(nc net.Conn, at endpoint) *conn {
-	c := &conn{nc: nc, at: at, replies: make(chan transport.Reply), alarm: newAlarm(AnswerTime)}
-	go c.read()
+	c := &conn{nc: nc, at: at, in: reader{source: nc}}
+	c.replies = transport.NewReplyReader(&c.in)
 	return c
 }
 
@@ -112,50 +123,32 @@ func (o *Options) tlsFor(at endpoint) *tls.Config {
 	return named
 }
 
-func (c *conn) read() {
-	defer close(c.replies)
-	in := &startReader{Reader: c.nc}
-	r := transport.NewReplyReader(in)
-	for {
-		reply, err := r.Next()
-		if err == io.EOF {
-			err = errServerClosed
-			if in.size == 0 {
-				err = errClosedWithoutReply
-			}
-		}
-		if string(in.start[:]) == httpStart {
-			err = errHTTPPort
-		}
-		if err != nil {
-			c.err = err
-			return
-		}
-		c.replies <- reply
+// read returns the next reply, or errWoken. Any other error is final.
+func (c *conn) read() (transport.Reply, error) {
+	if c.err != nil {
+		return transport.Reply{}, c.err
 	}
+	reply, err := c.replies.Next()
+	switch {
+	case string(c.in.start[:]) == httpStart:
+		c.err = errHTTPPort
+	case err == nil, err == errWoken:
+		return reply, err
+	case err == io.EOF && c.in.size == 0:
+		c.err = errClosedWithoutReply
+	case err == io.EOF:
+		c.err = errServerClosed
+	default:
+		c.err = err
+	}
+	return transport.Reply{}, c.err
 }
 
-// httpStart begins every answer of a web server.
-const httpStart = "HTTP/"
-
-// startReader keeps the first bytes that are read.
-type startReader struct {
-	io.Reader
-	start [len(httpStart)]byte
-	size  int
-}
-
-func (r *startReader) Read(b []byte) (int, error) {
-	n, err := r.Reader.Read(b)
-	r.size += copy(r.start[r.size:], b[:n])
-	return n, err
-}
-
-// close ends the connection and its reader. It must not be called twice.
+// close ends the connection. It must not be called twice.
 func (c *conn) close() {
-	c.alarm.timer.Stop()
 	c.nc.Close()
-	for range c.replies { // until the reader has ended
+	if p, ok := c.in.source.(*pump); ok {
+		p.stop()
 	}
 	if c.release != nil {
 		c.release()
@@ -206,41 +199,47 @@ func (c *conn) exchange(ctx context.Context, q *transport.Request, onOther func(
 // next waits for the next reply. If the deadline passes first, the error wraps
 // errSilent. If the client should leave the server, it wraps errOvertaken.
 func (c *conn) next(ctx context.Context, deadline time.Time) (transport.Reply, error) {
-	for {
-		c.alarm.ringBy(c.overdue.due)
-		c.alarm.ringBy(deadline)
-		select {
-		case r, ok := <-c.replies:
-			if !ok {
-				return transport.Reply{}, again("lock server %v: %w", c.at, c.err)
-			}
-			if c.proto == 0 {
-				c.proto = 1
-				if r.Kind == transport.ReplyProto { // a version 2 server always sends this reply first
-					c.proto = 2
-				}
-			}
-			if r.Kind == transport.ReplyStatus || r.Kind == transport.ReplyVersion {
-				c.overdue.stop()
-			}
+	for ctx.Err() == nil {
+		c.in.ctx, c.in.until, c.in.checked = ctx, deadline, c.overdue.checked
+		if due := c.overdue.due; !due.IsZero() && (deadline.IsZero() || due.Before(deadline)) {
+			c.in.until = due
+		}
+		r, err := c.read()
+		switch {
+		case err == nil:
+			c.noteReply(r.Kind)
 			return r, nil
-		case <-c.alarm.rings:
-			c.alarm.heard()
-			if hasPassed(deadline) {
-				return transport.Reply{}, again("lock server %v: %w", c.at, errSilent)
-			}
-			if hasPassed(c.overdue.due) {
-				c.overdue.startCheck(c.at)
-			}
-		case <-c.overdue.checked:
-			if err := c.overdue.finishCheck(c.at); err != nil {
+		case err != errWoken:
+			return transport.Reply{}, again("lock server %v: %w", c.at, err)
+		case ctx.Err() != nil:
+		case hasPassed(deadline):
+			return transport.Reply{}, again("lock server %v: %w", c.at, errSilent)
+		case hasPassed(c.overdue.due):
+			c.overdue.startCheck(c.at)
+		case c.overdue.isChecked():
+			err := c.overdue.finishCheck(c.at)
+			if err != nil {
 				return transport.Reply{}, err
 			}
-		case <-ctx.Done():
-			return transport.Reply{}, context.Cause(ctx)
 		}
 	}
+	return transport.Reply{}, context.Cause(ctx)
 }
+
+func (c *conn) noteReply(kind transport.ReplyKind) {
+	if c.proto == 0 {
+		c.proto = 1
+		if kind == transport.ReplyProto { // a version 2 server always sends this reply first
+			c.proto = 2
+		}
+	}
+	if kind == transport.ReplyStatus || kind == transport.ReplyVersion {
+		c.overdue.stop()
+	}
+}
+
+// hasPassed reports whether there is a deadline, and it has passed.
+func hasPassed(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= 0 }
 
 var (
 	errSilent             = errors.New("no answer in time")

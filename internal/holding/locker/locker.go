@@ -66,6 +66,7 @@ type commons struct {
 	ties      *tie.Manager                      // nil if the holds get no ties
 	unsettled Tasks                             // releases that go on in the background
 	window    *window
+	naps      naps
 }
 
 // WaitedFor returns the owner that had the lock when the latest call of Lock began to wait. It

@@ -83,6 +83,16 @@ func (o *overdue) startCheck(at endpoint) {
 	o.due, o.checked = time.Time{}, o.check.done
 }
 
+// isChecked reports whether a check has ended, and awaits finishCheck.
+func (o *overdue) isChecked() bool {
+	select {
+	case <-o.checked:
+		return true
+	default:
+		return false
+	}
+}
+
 // finishCheck returns an error if the client should leave the server.
 func (o *overdue) finishCheck(at endpoint) error {
 	switch {
