@@ -30,7 +30,7 @@ func (s Reporter) syncForKilledHolders(ctx context.Context, l *locker.Locker) {
 	var attempts sync.WaitGroup // pods that have died together wait together
 	defer attempts.Wait()
 	latest := make(map[death]context.Context) // each ends when the next attempt is due
-	for ctxtime.Sleep(ctx, stuckEvery) == nil {
+	for pause := time.Duration(0); ctxtime.Sleep(ctx, pause) == nil; pause = stuckEvery {
 		holds, _ := l.Obstacles()
 		for _, h := range holds {
 			if h.Writes == nil || h.Writes.Gone == 0 {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
@@ -25,7 +26,8 @@ type Reporter struct {
 }
 
 // Watch starts the observers of a wait, which end with ctx. queued gets a value when the request is in a queue.
-func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int, observers *sync.WaitGroup) {
+// Most observers start only after stuckEvery. So stop must precede observers.Wait.
+func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int, observers *sync.WaitGroup) (stop func()) {
 	if s.Verbose {
 		observers.Go(func() {
 			select {
@@ -39,6 +41,21 @@ func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int
 	} else if !s.Quiet && outlet.IsUsableTerminal(syscall.Stderr) {
 		observers.Go(func() { s.announceWait(ctx, l) })
 	}
+	observers.Add(1)
+	later := time.AfterFunc(stuckEvery, func() {
+		defer observers.Done()
+		s.watchLongWait(ctx, l, observers)
+	})
+	return func() {
+		prevented := later.Stop()
+		if prevented {
+			observers.Done()
+		}
+	}
+}
+
+// watchLongWait starts the observers that look at once, and then every stuckEvery.
+func (s Reporter) watchLongWait(ctx context.Context, l *locker.Locker, observers *sync.WaitGroup) {
 	if !s.Quiet && !s.Local {
 		observers.Go(func() { s.watchHolders(ctx, l, s.Verbose || outlet.IsUsableTerminal(syscall.Stderr)) })
 		observers.Go(func() { s.watchDrain(ctx, l) })

@@ -26,7 +26,8 @@ const stuckEvery = 3 * time.Second
 // hold is usual on hosts without a node, so it counts only if the user sees explanations of waits.
 func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains bool) {
 	toldOfWork := false
-	for pause := stuckEvery; ctxtime.Sleep(ctx, pause) == nil; {
+	for pause := time.Duration(0); ctxtime.Sleep(ctx, pause) == nil; {
+		pause = cmp.Or(pause, stuckEvery)
 		if !l.InQueue() {
 			continue
 		}
@@ -61,7 +62,7 @@ func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains b
 
 // watchDrain prints one line if a drain of this host holds the request back. It sends no request.
 func (s Reporter) watchDrain(ctx context.Context, l *locker.Locker) {
-	for ctxtime.Sleep(ctx, stuckEvery) == nil {
+	for pause := time.Duration(0); ctxtime.Sleep(ctx, pause) == nil; pause = stuckEvery {
 		if drain, ok := l.Drain(); ok {
 			outlet.Notice(s.Quiet, "waiting: %s", explain.Drain(drain))
 			return
@@ -72,7 +73,7 @@ func (s Reporter) watchDrain(ctx context.Context, l *locker.Locker) {
 // watchAncestors prints one line if an ancestor's hold is in the way. Like the warning of a deadlock, it ignores --quiet.
 // It sends no request.
 func watchAncestors(ctx context.Context, l *locker.Locker) {
-	for ctxtime.Sleep(ctx, stuckEvery) == nil {
+	for pause := time.Duration(0); ctxtime.Sleep(ctx, pause) == nil; pause = stuckEvery {
 		holds, _ := l.Obstacles()
 		i := slices.IndexFunc(holds, func(h locker.HoldInfo) bool { return h.OfAncestor })
 		if i >= 0 {
