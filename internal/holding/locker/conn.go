@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/lockerd/lockerd/internal/host/quiet"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -94,7 +95,8 @@ func dialNet(ctx context.Context, at endpoint, o *Options) (net.Conn, error) {
 	}
 	if at.Network() == "unix" {
 		d := net.Dialer{Timeout: o.ConnectTimeout}
-		return d.DialContext(ctx, "unix", at.Name)
+		nc, err := d.DialContext(ctx, "unix", at.Name)
+		return quiet.Conn(nc), err
 	}
 	nc, err := d.Dial(ctx, cmp.Or(at.Addr, at.Name))
 	if err != nil {

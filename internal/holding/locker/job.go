@@ -12,11 +12,11 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 	"unicode"
 
 	"github.com/lockerd/lockerd/internal/host/account"
+	"github.com/lockerd/lockerd/internal/host/quiet"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -110,7 +110,7 @@ func (o *Options) describeJob(q *transport.Request) {
 	mayBePooled := o.Shared || o.Slots > 0 || o.Take > 0 || len(o.Amounts) > 0 || o.Ticket != ""
 	switch {
 	case o.Job.Resumes && o.Job.Checkpoints != "":
-		dir, _ := syscall.Getwd() // as in describeCall
+		dir, _ := quiet.Getwd() // as in describeCall
 		q.Job.Digest = digest(append([]string{dir, o.Job.Checkpoints}, o.Job.words()...))
 	case isRun && mayBePooled:
 		q.Job.Digest = digest(o.Job.words())
@@ -125,7 +125,7 @@ func (o *Options) statesCall() bool {
 // describeCall adds to a request what tells its work from other work.
 func (a *attempt) describeCall(q *transport.Request) {
 	job := &a.opts.Job
-	dir, _ := syscall.Getwd() // unlike $PWD, it has one spelling; all removed directories count as one
+	dir, _ := quiet.Getwd() // unlike $PWD, it has one spelling; all removed directories count as one
 	locks := strings.Join(slices.Sorted(slices.Values(a.opts.Locks)), " ")
 	age := a.opts.now() - a.began
 	if !job.Began.IsZero() {

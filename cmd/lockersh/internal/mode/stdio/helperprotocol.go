@@ -133,9 +133,10 @@ func (o *order) readWords(list []byte) error {
 }
 
 // A lineWriter is the output of a helper. It drops no event, and a caller that reads late blocks no call.
-// One write carries all lines that are due.
+// If the output takes no line at once, a goroutine writes all lines that are due.
 type lineWriter struct {
-	write func([]byte)
+	write    func([]byte)
+	tryWrite func([]byte) (written int) // it never waits; may be nil
 
 	mu      sync.Mutex
 	pending bytes.Buffer
@@ -147,12 +148,14 @@ func newLineWriter(write func([]byte)) *lineWriter {
 	return &lineWriter{write: write, written: make(chan struct{})}
 }
 
-func (w *lineWriter) emit(number uint64, e event) {
+// emit reports whether it has left the line to the goroutine.
+func (w *lineWriter) emit(number uint64, e event) (isPending bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.pending.Write(append(strconv.AppendUint(w.pending.AvailableBuffer(), number, 10), ' '))
 	e.encode(&w.pending)
 	w.start()
+	return w.pending.Len() > 0
 }
 
 // Write takes a message.
@@ -168,9 +171,12 @@ func (w *lineWriter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// start makes sure that a goroutine writes the pending lines. The caller holds w.mu.
+// start writes the pending lines, or makes sure that a goroutine does. The caller holds w.mu.
 func (w *lineWriter) start() {
-	if w.writing == nil {
+	if w.writing == nil && w.tryWrite != nil {
+		w.pending.Next(w.tryWrite(w.pending.Bytes()))
+	}
+	if w.writing == nil && w.pending.Len() > 0 {
 		w.writing = w.written
 		go w.run()
 	}
