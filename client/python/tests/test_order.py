@@ -185,6 +185,51 @@ class Order(Case):
         with tuned(_WINDOW=2):
             self.assertEqual(asyncio.run(calls()), [3, 0, 1, 2])
 
+    def test_parked_calls_that_expire_together_are_busy_and_share_a_thread(self) -> None:
+        async def calls() -> None:
+            threads: List[Any] = []  # they start only when the test says so
+            with Lock(self.name):
+                first = asyncio.ensure_future(self.note([], 0))
+                await self.until(lambda: self.table() == ["hold", "waiter"])
+                await self.until(lambda: not any(line.unplaced for line in private("_lines").values()))
+                with tuned(_start_work=threads.append):
+                    parked = [asyncio.ensure_future(self.note([], 1, timeout=0.1)) for _ in range(50)]
+                    await self.until(lambda: sum(task.done() for task in parked) + len(threads) == len(parked))
+                for thread in threads:
+                    in_thread(thread)
+                errors = await asyncio.gather(*parked, return_exceptions=True)
+            await first
+            self.assertEqual({type(error) for error in errors}, {lockerd.Busy})
+            self.assertEqual(len(threads), 1)
+
+        with tuned(_WINDOW=1):
+            asyncio.run(calls())
+
+    def test_call_without_an_answer_is_busy_if_another_has_just_been_queued(self) -> None:
+        search = private("_Search")
+        run = search.run
+
+        def unanswered(self: Any, patience: float, deadline: float = float("inf")) -> Any:
+            if not slow:
+                slow.append(self)
+                others_done.wait(PATIENCE)
+                wait_for(lambda: private("_now")() >= deadline)
+                raise lockerd.Unavailable("no answer")
+            return run(self, patience, deadline)
+
+        slow: List[Any] = []
+        others_done = threading.Event()
+        with Lock(self.name), mock.patch.object(search, "run", unanswered):
+            late = in_thread(Lock(self.name, timeout=0.1).acquire)
+            wait_for(lambda: slow)
+            other = Lock(self.name)
+            waiter = in_thread(other.acquire)
+            wait_for(lambda: any(key[0] == self.name for key in private("_queued").copy()))
+            others_done.set()
+            self.assertIsInstance(late.exception(PATIENCE), lockerd.Busy)
+        waiter.result(PATIENCE)
+        other.release()
+
     def test_full_window_keeps_no_call_with_other_terms_back(self) -> None:
         async def calls() -> List[int]:
             notes: List[int] = []

@@ -68,7 +68,7 @@ func (l *Locker) ReportFailure(ctx context.Context, status uint8, reason string)
 		rand.Read(id[:])
 	}
 	q := l.failRequest(id, status, reason)
-	return l.tryEachOnce(ctx, dial, func(c *conn) error {
+	return l.tryEachOnce(ctx, connect, func(c *conn) error {
 		defer c.close()
 		err := c.requireNode(ctx)
 		if err != nil {

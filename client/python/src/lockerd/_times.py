@@ -12,6 +12,7 @@ _STAGGER = 0.25  # how long a server may be silent before the next one is tried 
 _READ_TIME = 0.1  # how long a search waits for client.toml, whose file server may hang
 _CONNECT_TIME = 5  # timeout for connecting and the server's greeting
 _ANSWER_TIME = 10  # timeout for an answer
+_CANCEL_TIME = 0.5  # a later answer to CANCEL proves nothing: after 0.75 s, a server answers even if the request remains
 _PING_INTERVAL = 3  # time between two pings while the lock is held
 _MAX_REST = 10  # replaces _PING_INTERVAL if the server agrees, but at most half of the notice
 _REST_GRID = 0.25  # a rest ends at a multiple of this on the wall clock, so that a server wakes once for many pings

@@ -12,6 +12,7 @@ import (
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/options"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/outlet"
 	"github.com/lockerd/lockerd/cmd/lockersh/internal/query"
+	"github.com/lockerd/lockerd/cmd/lockersh/internal/waitnews"
 	"github.com/lockerd/lockerd/internal/holding/locker"
 	"github.com/lockerd/lockerd/internal/job"
 	"github.com/lockerd/lockerd/transport"
@@ -36,7 +37,8 @@ type Call struct {
 	Outer       []nested.Hold // the holds that this lockersh runs under
 	Lender      string        // the token of the outer hold that --reentrant uses, if it has one
 
-	OnStall func() // is called if the refresh has given up on a file server; may be nil
+	Crowd   *waitnews.Crowd // nil if the process has no other call
+	OnStall func()          // is called if the refresh has given up on a file server; may be nil
 
 	// The hooks of the client send to these channels.
 	queued   chan int

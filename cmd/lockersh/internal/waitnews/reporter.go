@@ -23,6 +23,9 @@ import (
 type Reporter struct {
 	Locks                 []string
 	Quiet, Verbose, Local bool
+
+	Crowd *Crowd    // may be nil
+	Began time.Time // of the wait
 }
 
 // Watch starts the observers of a wait, which end with ctx. queued gets a value when the request is in a queue.
@@ -70,7 +73,7 @@ func (s Reporter) watchLongWait(ctx context.Context, l *locker.Locker, observers
 func (s Reporter) DescribeObstacle(l *locker.Locker) string {
 	ctx, cancel := context.WithTimeout(context.Background(), query.ExplainTime)
 	defer cancel()
-	return firstObstacle(s.Locks, l.User(), func(name string) (api.Why, error) { return l.Why(ctx, name) })
+	return firstObstacle(s.Locks, l.User(), func(name string) (api.Why, error) { return s.why(ctx, l, name) })
 }
 
 // firstObstacle returns the obstacle of the first lock that is held, or else of the first one with stopped or kept slots.
@@ -105,10 +108,10 @@ func BeganInPause(l *locker.Locker) bool { return strings.HasPrefix(l.WaitedFor(
 
 // NamingHolder adds the owner of the lock to the error of a wait that took too long. It asks the
 // server for the current owner, because the lock may have changed hands during the wait.
-func NamingHolder(l *locker.Locker, err error) error {
+func (s Reporter) NamingHolder(l *locker.Locker, err error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), query.OwnerTime)
 	defer cancel()
-	owner, unknown := l.Owner(ctx)
+	owner, unknown := s.Owner(ctx, l)
 	if owner == "" && unknown == nil && !BeganInPause(l) {
 		return fmt.Errorf("%w: it has no holder; the wait began behind %s", err, transport.Printable(l.WaitedFor()))
 	}

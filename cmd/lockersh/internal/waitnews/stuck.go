@@ -149,7 +149,7 @@ func (s Reporter) stuckHolder(ctx context.Context, l *locker.Locker) (stuck *api
 	defer cancel()
 	var left *api.Hold
 	for _, name := range s.Locks {
-		why, err := l.Why(ctx, name)
+		why, err := s.why(ctx, l, name)
 		if err != nil {
 			return stuck, 0, err
 		}

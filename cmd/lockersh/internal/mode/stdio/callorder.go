@@ -230,18 +230,10 @@ func (w *outageWatch) leave(p *probe) {
 	}
 }
 
-// missTurn ends a call whose time is over before its turn. It reports a busy lock only if a server answers.
 func (s stdioCall) missTurn() (code int, err error) {
-	l, err := locker.New(s.Request)
+	l, err := s.session.newLocker(s.Request)
 	if err != nil {
 		return exitcode.Usage, exitcode.Misuse{Err: err}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), call.FailureReportTime)
-	defer cancel()
-	_, err = l.Owner(ctx)
-	if err != nil && !errors.Is(err, locker.ErrRefused) {
-		return exitcode.TempFail, exitcode.Unanswered(locker.ErrTimeout)
-	}
-	_ = l.ReportFailure(ctx, exitcode.TempFail, "its time limit has ended the wait") // the caller gets the error itself
-	return s.Opt.BusyStatus, exitcode.Busy{Err: fmt.Errorf("%w: earlier calls of this program for the same lock are still on their way", locker.ErrTimeout)}
+	return s.MissTurn(l)
 }

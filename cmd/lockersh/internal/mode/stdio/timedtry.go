@@ -37,6 +37,7 @@ func (s stdioCall) callerRequest(inLine chan<- int) locker.Options {
 		call.Offer(inLine, n)
 	}
 	o.Hooks.Waiting = func(owner string) {
+		s.Crowd.NoteBusy(s.Request.Locks)
 		s.session.emit(event{Event: "waiting", Holder: owner})
 		if s.try != nil {
 			call.Offer(s.try.busy, struct{}{})
