@@ -3,8 +3,9 @@
 // and in package client only if Go programs are to rely on it.
 //
 // [Locker.Lock] (lock.go) makes attempts until a server answers. A monitor (watch.go) then stays connected, renews
-// the hold, and notices its loss. [Locker.Unlock] (locker.go) releases it, and [Settle] waits for the releases that go on
-// in the background. The Lockers of a [Group] share their connections.
+// the hold, and notices its loss. It may start a moment after the grant (nap.go). [Locker.Unlock] (locker.go) releases the
+// hold, and [Settle] waits for the releases that go on in the background.
+// The Lockers of a [Group] share their connections.
 //
 // Invariant: a Locker reports a lock as held only after it has read a server's answer that says so. It relies on a
 // lease only while the lease certainly lasts, by its own clock.
