@@ -230,6 +230,24 @@ class Order(Case):
         waiter.result(PATIENCE)
         other.release()
 
+    def test_crowd_of_threads_has_few_requests(self) -> None:
+        def call() -> None:
+            with Lock(self.name):
+                pass
+
+        def parked() -> int:
+            return sum(len(line.parked) for key, line in private("_lines").copy().items() if key[0] == self.name)
+
+        with tuned(_CROWD=0, _WINDOW=2):
+            with Lock(self.name):
+                calls = [in_thread(call)]
+                self.await_table("hold", "waiter")
+                calls += [in_thread(call) for _ in range(9)]
+                wait_for(lambda: parked() == 8)
+                self.await_table("hold", "waiter", "waiter")
+            for future in calls:
+                future.result(PATIENCE)
+
     def test_full_window_keeps_no_call_with_other_terms_back(self) -> None:
         async def calls() -> List[int]:
             notes: List[int] = []

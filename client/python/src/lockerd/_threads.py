@@ -24,6 +24,7 @@ _NAME_TIME = 0.1  # a lookup that takes longer has read its files, and waits for
 _FORK_POLL = 0.0005
 _MAX_ENDING = 64
 _MAX_SPARES = 16
+_CROWD = 128  # with thousands of threads, the waits for the interpreter's lock would take all of the processor's time
 
 # A thread first enters itself, and then looks for the other side. There is no mutex, which a fork could leave locked.
 _forking: set[int] = set()  # the threads that are about to fork
@@ -67,6 +68,11 @@ def _must_end_threads() -> bool:
 def _may_leave_threads() -> bool:
     """Reports whether a thread may go on after a call. A uWSGI worker without threads would run it only in requests."""
     return not _must_end_threads() and bool(getattr(sys.modules.get("uwsgi"), "has_threads", True))
+
+
+def _is_in_crowd() -> bool:
+    """Reports whether this client has many threads, and the caller is one that gets no exception from a signal handler."""
+    return len(_started) >= _CROWD and not _is_green() and threading.current_thread() is not threading.main_thread()
 
 
 def _start_thread(function: Callable[..., object], *args: object) -> None:
