@@ -43,6 +43,30 @@ class Order(Case):
         for _ in range(20):
             self.assertEqual(asyncio.run(burst()), [2])
 
+    def test_call_that_joins_after_the_answer_to_an_earlier_one_is_newer(self) -> None:
+        request = private("_Request")
+        line_up = request.line_up
+
+        def late_line_up(self: Any) -> None:
+            if self.terms.reason:
+                self._call = self._call._replace(began=private("_lease_clock")() - PATIENCE)
+            line_up(self)
+
+        async def calls() -> List[int]:
+            notes: List[int] = []
+            with Lock(self.name):
+                tasks = [asyncio.ensure_future(self.note(notes, 0, newest=True))]
+                await asyncio.sleep(0)
+                await self.until(lambda: not any(line.unplaced for line in private("_lines").values()))
+                with tuned(_TICK=2 * PATIENCE):
+                    tasks.append(asyncio.ensure_future(self.note(notes, 1, newest=True, reason="late")))
+                    await asyncio.wait(tasks, timeout=PATIENCE, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.gather(*tasks, return_exceptions=True)
+            return notes
+
+        with mock.patch.object(request, "line_up", late_line_up):
+            self.assertEqual(asyncio.run(calls()), [1])
+
     def test_cancelled_task_leaves_the_others_in_order(self) -> None:
         async def burst(cancelled: int) -> List[int]:
             notes: List[int] = []
