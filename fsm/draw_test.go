@@ -9,6 +9,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/lockerd/lockerd/fsm/jobs"
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
@@ -83,7 +84,19 @@ func (d *drawer) command(types []reflect.Type) schema.Command {
 		note.Writes = &writes
 		c = note
 	}
+	if dismiss, ok := c.(schema.Dismiss); ok && len(dismiss.Failures) > 0 {
+		c = d.aimAtFailure(dismiss)
+	}
 	d.earlier = append(d.earlier, c)
+	return c
+}
+
+// aimAtFailure lets a dismissal list an open failure, if there is one. The table refuses all other ids.
+func (d *drawer) aimAtFailure(c schema.Dismiss) schema.Dismiss {
+	all := slices.SortedFunc(slices.Values(d.script.table.AllResults()), func(a, b *jobs.Result) int { return a.Compare(b.JobID) })
+	if i := slices.IndexFunc(all, func(j *jobs.Result) bool { return j.Failure != nil }); i >= 0 {
+		c.Selection, c.Failures = schema.Selection{Lock: all[i].Lock}, slices.Repeat([]uint64{all[i].FailureID()}, len(c.Failures))
+	}
 	return c
 }
 

@@ -200,14 +200,14 @@ const (
 func (m *View) Mutes() []jobs.Mute { return m.results.Mutes() }
 
 func (m *Machine) dismissJobs(c schema.Dismiss) schema.Result {
-	if m.format < schema.FormatResults {
+	if m.format < schema.FormatResults || len(c.Failures) > 0 && m.format < schema.FormatFailureIDs {
 		return refused(schema.ErrFormat.Error())
 	}
 	if c.Stated && m.results.SelectsProven(c.Selection) {
 		return refused("a selected job has proven its user, and you have only stated that name; prove your name: ask the node of your own host, or use a token, or a certificate from your site's CA")
 	}
 	d := &jobs.Dismissal{Dismiss: c}
-	refusal := m.jobTxn().ReplaceMutes(d)
+	refusal := m.jobTxn().BeginDismissal(d)
 	if refusal != "" {
 		return refused(refusal)
 	}

@@ -67,7 +67,20 @@ type Problem struct {
 
 	Share *Share `json:"share,omitempty"` // only for viewers who may list all locks
 
+	Holds *ProblemHolds `json:"holds,omitempty"` // only if no lock rule hides locks
+
 	Phrases *ProblemPhrases `json:"phrases,omitempty"` // only if Text or Do names a remedy
+}
+
+// ProblemHolds names the holds that a [Problem] is about.
+type ProblemHolds struct {
+	First []ProblemHold `json:"first"` // a few of them, if there are many
+}
+
+// ProblemHold is one of [ProblemHolds].
+type ProblemHold struct {
+	Fence uint64   `json:"fence"`
+	Locks []string `json:"locks"`
 }
 
 // ServerStatus is a server as another node sees it.

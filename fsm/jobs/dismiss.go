@@ -2,6 +2,7 @@ package jobs
 
 import (
 	"fmt"
+	"hash/fnv"
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -26,7 +27,43 @@ type Dismissal struct {
 	failures uint64
 	Overdue  int
 	Stranger string // see schema.Result.Owner
+
+	listed []schema.JobID // the jobs of Failures
 }
+
+// FailureID names the open failures of a job, which must have some, among those of its lock. It changes when the job fails again.
+// Everybody who may list the lock sees it, so it depends neither on the arguments of the command nor on the id of the request.
+func (j *Result) FailureID() uint64 {
+	r, sum := j.Failure, fnv.New64a()
+	fmt.Fprintf(sum, "%q %q %q %d %d %d %d", j.User, j.Name, r.Owner, r.Fence, r.Ended, r.Waited, j.Failures)
+	return sum.Sum64()
+}
+
+// BeginDismissal finds the listed failures, or else replaces the mutes. After a refusal, nothing has changed.
+func (k *Txn) BeginDismissal(d *Dismissal) (refusal string) {
+	if len(d.Failures) == 0 {
+		return k.replaceMutes(d)
+	}
+	var open []uint64
+	for _, j := range k.results.Of(d.Lock) {
+		if j.Failure != nil && d.Has(j.Lock, j.User) && d.HasName(j.Name) && slices.Contains(d.Failures, j.FailureID()) {
+			open, d.listed = append(open, j.FailureID()), append(d.listed, j.JobID)
+		}
+	}
+	if slices.ContainsFunc(d.Failures, func(id uint64) bool { return !slices.Contains(open, id) }) {
+		return "nothing was dismissed, because one of these jobs has failed again, has no open failure any more, or is not yours: look at the failures again"
+	}
+	return ""
+}
+
+// HasJob reports whether the dismissal concerns a result of a selected user and lock. A listed failure includes the summary of its job.
+func (d *Dismissal) HasJob(j *Result) bool {
+	isListed := func(id schema.JobID) bool { return id == j.JobID || id.Summary() == j.JobID }
+	return d.HasName(j.Name) && (len(d.Failures) == 0 || slices.ContainsFunc(d.listed, isListed))
+}
+
+// IsForAllJobs reports whether the dismissal concerns every job of its users and locks.
+func (d *Dismissal) IsForAllJobs() bool { return d.Job == "" && len(d.Failures) == 0 }
 
 // Selects is Has, and also notes a user whose trouble stays.
 func (d *Dismissal) Selects(lock, user string, inTrouble bool) bool {
@@ -55,8 +92,8 @@ func (d *Dismissal) Describe() string {
 	return text
 }
 
-// ReplaceMutes ends the mutes that a dismissal covers, and adds its own. If there is no room, it changes no mute.
-func (k *Txn) ReplaceMutes(d *Dismissal) (refusal string) {
+// replaceMutes ends the mutes that a dismissal covers, and adds its own. If there is no room, it changes no mute.
+func (k *Txn) replaceMutes(d *Dismissal) (refusal string) {
 	var kept []Mute
 	var users share.Counts
 	for _, v := range k.results.mutes {
@@ -101,10 +138,11 @@ func (k *Txn) Dismiss(d *Dismissal) {
 	rs := k.results
 	var dismissed []schema.JobID
 	for _, old := range k.results.All() {
-		if !d.HasName(old.Name) {
+		if !d.HasJob(old) {
 			continue
 		}
-		failing, retires := old.Failure != nil, d.Retired && !old.Retired
+		failing := old.Failure != nil && (len(d.Failures) == 0 || slices.Contains(d.listed, old.JobID))
+		retires := d.Retired && !old.Retired
 		expectedInVain := old.Expected && old.isMistyped()
 		changes := failing || retires || expectedInVain
 		selected := d.Selects(old.Lock, old.User, failing)
@@ -112,8 +150,10 @@ func (k *Txn) Dismiss(d *Dismissal) {
 			continue
 		}
 		j := *old
-		d.failures, d.Changed = d.failures+j.Failures, append(d.Changed, j.Lock)
-		dismissed = append(dismissed, j.JobID)
+		d.Changed = append(d.Changed, j.Lock)
+		if failing {
+			d.failures, dismissed = d.failures+j.Failures, append(dismissed, j.JobID)
+		}
 		j.Expected = j.Expected && !j.isMistyped()
 		j.Retired = j.Retired || d.Retired
 		rs.put(j)

@@ -81,7 +81,7 @@ func (b *bench) request(j job) *schema.GiveUp {
 
 func (b *bench) dismiss(c schema.Dismiss) (d *jobs.Dismissal, refusal string) {
 	txn, d := b.At(b.tick(), b), &jobs.Dismissal{Dismiss: c}
-	refusal = txn.ReplaceMutes(d)
+	refusal = txn.BeginDismissal(d)
 	if refusal == "" {
 		txn.Dismiss(d)
 	}

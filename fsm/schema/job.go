@@ -3,6 +3,7 @@ package schema
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -142,9 +143,23 @@ type Dismiss struct {
 	// Stated says that the caller has not proven its user. The table then refuses a selection with a run of a proven user.
 	// It is dropped below format 15.
 	Stated bool `json:",omitempty"`
+
+	// Failures narrows the selection, which must be one lock, to these open failures: see jobs.Result.FailureID.
+	// The command then ends no mute, and excuses only the schedule of such a job. If one of the failures is not open,
+	// the table refuses the command. Failures needs [FormatFailureIDs].
+	Failures []uint64 `json:",omitempty"`
 }
 
+// FormatFailureIDs is the first format with Dismiss.Failures.
+const FormatFailureIDs = 17
+
+// MaxDismissed bounds Dismiss.Failures.
+const MaxDismissed = 50
+
 func (c Dismiss) kind() byte {
+	if len(c.Failures) > 0 {
+		return kindDismissFailures
+	}
 	if c.Stated {
 		return kindDismissStated
 	}
@@ -168,6 +183,16 @@ func (c *Dismiss) statedFields(f *wire.Fields) {
 	f.ByKind(kindDismissStated, &c.Stated)
 }
 
+func (c *Dismiss) failureFields(f *wire.Fields) {
+	c.fields(f)
+	f.Text(&c.Job, MaxName, "job name")
+	f.Flag(&c.Stated)
+	wire.ListField(f, &c.Failures, MaxDismissed, 1, "failures", func(id *uint64) { wire.NumberField(f, id) })
+	if f.Reads && len(c.Failures) == 0 {
+		f.Reader.Fail("an empty list of failures")
+	}
+}
+
 func (c *Dismiss) fields(f *wire.Fields) {
 	c.Selection.Fields(f)
 	f.Text(&c.By, MaxOwner, "user name")
@@ -176,11 +201,16 @@ func (c *Dismiss) fields(f *wire.Fields) {
 }
 
 func (c Dismiss) validate() error {
+	goesBeyondFailures := c.Prefix || c.For != 0 || c.Retired
 	switch {
 	case c.Lock == "" && !c.Prefix:
 		return errors.New("give the name of a lock, or a prefix")
 	case c.For > MaxMute:
 		return errors.New("jobs can be silenced for at most 366 days")
+	case len(c.Failures) > MaxDismissed:
+		return fmt.Errorf("at most %d failures can be listed", MaxDismissed)
+	case len(c.Failures) > 0 && goesBeyondFailures:
+		return errors.New("a list of failures needs the name of one lock, and can neither silence nor retire jobs")
 	}
 	return cmp.Or(wire.CheckText("lock name", c.Lock, MaxName), wire.CheckText("user name", c.User, MaxOwner), wire.CheckText("user name", c.By, MaxOwner),
 		wire.CheckText("job name", c.Job, MaxName))

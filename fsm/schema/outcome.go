@@ -158,6 +158,9 @@ func (c Cause) String() string {
 		"preempted", "drained")
 }
 
+// ShowsStop reports whether a hold that ends with this cause was given up by its holder, or has lost its process.
+func (c Cause) ShowsStop() bool { return c == CauseOwner || c == CauseProcessGone }
+
 // word returns words[i], or "unknown" if i is too large. The String methods use it.
 func word(i int, words ...string) string {
 	if i < len(words) {
@@ -200,6 +203,9 @@ type Event struct {
 	Count uint32 `json:"-"` // for a hold: the count of its first lock; see fsm.View.Slots
 
 	GaveUp bool `json:"-"` // EventWithdrawn: see [GiveUp]
+
+	// Stopped says of an EventReleased that the holder has released the hold or has ended, although Cause is that of its notice.
+	Stopped bool `json:"-"`
 }
 
 // OfOrder reports whether the event is about an order.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -36,6 +38,7 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 		Selection: jobs,
 		By:        who.Actor(), For: schema.Millis(max(req.For, 0)), Retired: req.Retired, Stated: !p.access.TrustsName(who),
 	}
+	c.Failures, err = readFailureIDs(req.Failures)
 	if req.For < 0 {
 		err = errors.New("for_ms is negative")
 	}
@@ -63,4 +66,19 @@ func (p *webPort) dismiss(w http.ResponseWriter, r *http.Request) {
 		}
 		answer(w, http.StatusOK, a)
 	}
+}
+
+// readFailureIDs reads api.DismissRequest.Failures.
+func readFailureIDs(list string) (ids []uint64, _ error) {
+	if list == "" {
+		return nil, nil
+	}
+	for text := range strings.SplitSeq(list, ",") {
+		id, err := strconv.ParseUint(text, 16, 64)
+		if err != nil {
+			return nil, fmt.Errorf(`"failures" has %q: give the ids of open failures from GET /v1/jobs, with commas between them`, transport.Excerpt(text))
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
 }

@@ -40,6 +40,7 @@ func (p *webPort) seesAllLocks(r *http.Request) bool {
 }
 
 // forViewer names the users in the problems with shares, or removes them if the sender of r may not see them.
+// It also removes the holds of problems, unless every lock is visible.
 func (p *webPort) forViewer(r *http.Request, s api.Status) api.Status {
 	s.Problems = slices.Clone(s.Problems)
 	for i, v := range s.Problems {
@@ -49,6 +50,10 @@ func (p *webPort) forViewer(r *http.Request, s api.Status) api.Status {
 			s.Problems[i] = health.Named(v)
 		default:
 			s.Problems[i].Share = nil
+		}
+		// With lock rules, seesAllLocks would wait for a leader, and the status must answer without one.
+		if v.Holds != nil && (p.access.HidesLocks() || !p.seesAllLocks(r)) {
+			s.Problems[i].Holds = nil
 		}
 	}
 	return s

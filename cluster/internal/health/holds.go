@@ -51,10 +51,12 @@ func (f *Facts) checkHolds(p *findings) {
 		}
 		p.add(severity, "vouched", "lockctl locks marks them; continue such a job, or read its messages: its key may be refused",
 			"jobs on %s are stopped or paused, and only their nodes vouch for them (holds: %d)", hostsOf(stopped), len(stopped))
+		p.nameHolds(stopped...)
 	}
 	if len(overdue) > 0 {
 		p.add(api.Notice, "stuck", "lockctl jobs names them; the next jobs can take these locks",
 			"jobs on %s are past their failover time (holds: %d)", hostsOf(overdue), len(overdue))
+		p.nameHolds(overdue...)
 	}
 	if f.Holds.Unproven > 0 {
 		p.add(api.Notice, "unwatched", "take such locks with autounlock, a lease or a time limit; lockctl why says so of each",
@@ -82,11 +84,22 @@ func (f *Facts) addStuck(p *findings, stuck []schema.Finding) {
 		h := withoutNames(view.Finding(f.Holds.Backdrop, v))
 		p.advise(severity, "stuck", explain.Remedy(api.RemedyFindHold, "lockctl locks shows the name of the lock"),
 			"%s for the hold with fence %d: %s", effect, h.Fence, explain.Doubt(h))
+		p.nameHolds(v)
 	}
 	if more := len(stuck) - maxListed; more > 0 {
 		severity, effect := urgency(stuck[maxListed])
 		p.add(severity, "stuck", "lockctl locks marks them", "%s for %d more stuck holds", effect, more)
+		p.nameHolds(stuck[maxListed:]...)
 	}
+}
+
+// nameHolds adds holds to the latest problem, beside its text. The HTTP port decides who sees them.
+func (p *findings) nameHolds(list ...schema.Finding) {
+	holds := new(api.ProblemHolds)
+	for _, v := range list[:min(len(list), maxListed)] {
+		holds.First = append(holds.First, api.ProblemHold{Fence: uint64(v.Hold.Fence), Locks: transport.ListToUTF8(v.Hold.Locks)})
+	}
+	(*p)[len(*p)-1].Holds = holds
 }
 
 // withoutNames leaves advice that names the hold by its fence alone.

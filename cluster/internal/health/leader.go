@@ -35,6 +35,7 @@ func (f *Facts) addLeaders(p *findings) {
 		}
 		text, do := explain.ProblemAdvice(found)
 		p.advise(found.Severity, found.Check, do, "the leader reports: %s", text)
-		(*p)[len(*p)-1].Share = found.Share
+		last := &(*p)[len(*p)-1]
+		last.Share, last.Holds = found.Share, found.Holds
 	}
 }

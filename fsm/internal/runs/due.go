@@ -18,7 +18,7 @@ func (k *Txn) Excuse(d *jobs.Dismissal) {
 		if old.last == nil || !d.HasLock(old.Lock) {
 			continue
 		}
-		if d.Job != "" && !slices.ContainsFunc(k.results.Of(old.Lock), func(j *jobs.Result) bool { return j.Scheduled() && j.Name == d.Job }) {
+		if !d.IsForAllJobs() && !slices.ContainsFunc(k.results.Of(old.Lock), func(j *jobs.Result) bool { return j.Scheduled() && d.HasJob(j) }) {
 			continue
 		}
 		h, s := *old, k.scheduleOf(old, k.Unix)
