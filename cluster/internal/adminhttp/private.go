@@ -40,6 +40,8 @@ func (p *webPort) admit(w http.ResponseWriter, r *http.Request) bool {
 var errNoFrame = errors.New("cannot render the page")
 
 func (p *webPort) checkReader(r *http.Request) error {
+	r, cancel := console.WithPageWait(r)
+	defer cancel()
 	c, err := p.identify(r)
 	if err != nil {
 		return err

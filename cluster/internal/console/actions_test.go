@@ -27,7 +27,7 @@ func TestButtonsFollowTheRulesOfAccess(t *testing.T) {
 	button := regexp.MustCompile(`data-title="([^"]*)"`)
 	for path, want := range map[string][3]string{ // for a reader, an operator and an administrator
 		"/console/lock?name=open":    {"", "Pause lock open;Break now open;", "Pause lock open;Break now open;"},
-		"/console/lock?name=prod/db": {"", "", "Pause lock prod/db;Break now prod/db;"},
+		"/console/lock?name=prod/db": {"", "", "Pause lock prod/db;Resume locks that begin with pro;Break now prod/db;"},
 		"/console/host?name=w2":      {"", "Drain host w2;", "Drain host w2;Forget w2;Break now prod/db;"},
 		"/console/hosts?sort=name":   {"", "Forget w1;", "Forget w1;Forget w2;"},
 		"/":                          {"", "Break now open;", "Resume locks that begin with pro;Break now prod/db;Break now open;"},
@@ -55,7 +55,7 @@ func TestSlotsOfAPoolOfferBreak(t *testing.T) {
 	s.Apply(schema.SetSlots{Lock: "gpu", Count: 3})
 	s.Reserve("bob", "gpu", 1, "demo", time.Hour)
 	s.Apply(take("carol", 1, "gpu"))
-	s.check(pools, s.Token(keys.Operator), "slot 0", "Break the hold of bob on gpu", "slot 1", "Break the hold of carol on gpu", "slot 2")
+	s.check(pools, s.Token(keys.Operator), "slot 0", "Break the hold of bob on slot 0 of gpu", "slot 1", "Break the hold of carol on slot 1 of gpu", "slot 2")
 	s.check(pools, s.Token(keys.Reader), "bob", "carol", "!Break")
 }
 
@@ -78,7 +78,7 @@ func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
 	s := serve(t)
 	job := jobWithNotice("a")
 	fence := s.Apply(job).Fence
-	outcome, operator := fmt.Sprint("/console/outcome?of=break&name=a&told=w1&id=", fence), s.Token(keys.Operator)
+	outcome, operator := fmt.Sprint("/console/outcome?of=break&name=a&id=", fence), s.Token(keys.Operator)
 	s.check(outcome, operator, "untouched", "is not broken")
 	s.Apply(schema.Break{Locks: job.Locks, By: "ann", Wary: true})
 	s.Advance(4 * time.Second)
@@ -89,12 +89,90 @@ func TestOutcomeOfABreakFollowsItsHold(t *testing.T) {
 	s.check("/console/lock?name=a", operator, "press Break now, and", "!--now", "!ask an operator")
 	s.check("/console/lock?name=a", s.Token(keys.Reader), "ask an operator to press Break now, and", "!--now")
 	s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(137)})
-	s.check(outcome, operator, "done", "a is free; its job has ended")
+	s.check(outcome, operator, "done", "its job has ended. a is free")
 
 	fence = s.Apply(job).Fence
 	s.Apply(schema.Break{Locks: job.Locks, By: "ann", Now: true})
 	s.Take("bob", "w2", 1, "a")
-	s.check(fmt.Sprint("/console/outcome?of=break&name=a&id=", fence), operator, "done", "may still run", "Another job holds a")
+	s.check(fmt.Sprint("/console/outcome?of=break&name=a&id=", fence), operator, "unproven", "may still run", "a is held by bob on w2 pid 1")
+}
+
+// outcomeOfBreak returns the address that the button of a hold follows.
+func (s site) outcomeOfBreak(lock string, fence schema.Fence) string {
+	s.t.Helper()
+	_, page := s.get("/console/lock?name="+lock, s.Token(keys.Operator))
+	m := regexp.MustCompile(fmt.Sprintf(`data-subject="hold %d"[^>]* data-outcome="\.+([^"]*)"`, fence)).FindStringSubmatch(page)
+	if m == nil {
+		s.t.Fatalf("the hold with fence %d has no button:\n%s", fence, page)
+	}
+	return html.UnescapeString(m[1])
+}
+
+func TestABrokenJobHasEndedOnlyWithEvidence(t *testing.T) {
+	job := jobWithNotice("a")
+	job.Autounlock = true
+	forget := func(f schema.Fence) schema.Command {
+		return schema.Forget{Origins: []schema.Origin{job.Process.Origin()}, Fence: f, By: "root"}
+	}
+	force := func(f schema.Fence) schema.Command { return schema.Break{Fence: f, By: "root", Now: true} }
+	status := func(f schema.Fence) schema.Command {
+		return schema.Release{Owner: job.Owner, Locks: job.Locks, Fence: f, Exit: schema.Exited(143)}
+	}
+	release := func(f schema.Fence) schema.Command { return schema.Release{Fence: f} }
+	death := func(f schema.Fence) schema.Command {
+		return schema.ProcessGone{Process: job.Process, Fences: []schema.Fence{f}}
+	}
+	type steps = []func(schema.Fence) schema.Command
+	mayRun := []string{`"unproven"`, "may still run", "a is free"}
+	for name, c := range map[string]struct {
+		steps steps
+		want  []string
+	}{
+		"forget":      {steps{forget}, mayRun},
+		"force":       {steps{force}, mayRun},
+		"time":        {nil, mayRun},
+		"status":      {steps{status}, []string{`"done"`, "its job has ended"}},
+		"late status": {steps{force, status}, []string{`"done"`, "its job has ended"}},
+		"release":     {steps{release}, []string{`"done"`, "has ended or released it"}},
+		"death":       {steps{death}, []string{`"done"`, "has ended or released it"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := serve(t)
+			fence := s.Apply(job).Fence
+			outcome := s.outcomeOfBreak("a", fence)
+			s.Apply(schema.Break{Fence: fence, By: "ann"})
+			for _, step := range c.steps {
+				s.Apply(step(fence))
+			}
+			for range 40 {
+				s.Advance(10 * time.Second)
+			}
+			s.check(outcome, s.Token(keys.Operator), c.want...)
+		})
+	}
+}
+
+func TestABrokenReservationAnswersForItsGuests(t *testing.T) {
+	s := serve(t)
+	for isForced, want := range map[bool]string{false: `"done","text":"The hold is over. a is free.`, true: "a job that ran inside it may still run"} {
+		ticket, guest := s.Reserve("bob", "a", 0, "demo", time.Hour), jobWithNotice("a")
+		guest.Terms = &schema.Terms{Ticket: ticket}
+		fence := s.Apply(guest).Fence
+		s.check("/console/lock?name=a", s.Token(keys.Operator), "jobs that run inside it are broken too")
+		outcome := s.outcomeOfBreak("a", ticket.Fence)
+		s.Apply(schema.Break{Fence: ticket.Fence, By: "ann", Now: isForced})
+		if !isForced {
+			s.Apply(schema.Release{Fence: fence, Exit: schema.Exited(143)})
+		}
+		s.check(outcome, s.Token(keys.Operator), want)
+	}
+}
+
+func TestDismissRefusesABadListOfFailures(t *testing.T) {
+	s := serve(t)
+	for _, rest := range []string{`"failures":"x"`, `"failures":"1,"`, `"failures":"1","prefix":true`, `"failures":"1","for_ms":5`, `"failures":"1` + strings.Repeat(",1", 50) + `"`} {
+		visit(t, s.web.URL+"/v1/dismiss", s.Token(keys.Operator), `{"lock":"a",`+rest+"}", http.StatusBadRequest)
+	}
 }
 
 func jobWithNotice(lock string) schema.Acquire {
@@ -112,7 +190,7 @@ func TestOutcomesRevealNoHiddenLock(t *testing.T) {
 	s.check("/console/outcome?of=forget&name=w1", s.Token(keys.Operator), "that you may see", "!secret")
 
 	s.Apply(schema.Acquire{Owner: "bob", Locks: []string{"a", "secret2"}, Choice: schema.All})
-	s.check("/console/outcome?of=break&name=a&id=999", s.Token(keys.Operator), "The hold is over", "!free", "!Another")
+	s.check("/console/outcome?of=break&name=a&id=999", s.Token(keys.Operator), "The hold is over", "!free", "!bob")
 }
 
 func TestAThawIsDoneOnlyIfEachNodeHasReportedIt(t *testing.T) {

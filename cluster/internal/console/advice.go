@@ -3,10 +3,12 @@ package console
 // This file has the console's words for the advice that it shares with lockctl.
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/transport"
 )
 
 // remedies has the words that replace a command of lockctl.
@@ -48,6 +50,24 @@ func (p *page) advice(a explain.Advice) string { return withButtons(a, p.Rights.
 // Worded returns a problem in the console's words.
 func (p *page) Worded(v api.Problem) api.Problem {
 	text, do := explain.ProblemAdvice(v)
+	if len(p.LocksOf(v).Rows) > 0 { // the page has links to the locks instead
+		do = slices.DeleteFunc(slices.Clone(do), func(phrase api.Phrase) bool { return phrase.Remedy == api.RemedyFindHold })
+	}
 	v.Text, v.Do, v.Phrases = p.advice(text), p.advice(do), nil
 	return v
+}
+
+// LocksOf returns the locks of a problem's holds, as far as the viewer may see these holds.
+func (p *page) LocksOf(v api.Problem) some[string] {
+	if v.Holds == nil {
+		return some[string]{}
+	}
+	var names []string
+	for _, h := range v.Holds.First {
+		if locks := transport.ListFromUTF8(h.Locks); p.visibility.Sees(locks) {
+			names = append(names, locks...)
+		}
+	}
+	slices.Sort(names)
+	return first(slices.Compact(names), 2*maxNames)
 }

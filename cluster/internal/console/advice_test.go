@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
 	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -67,7 +68,7 @@ func TestEachRemedyHasACommandAndAButton(t *testing.T) {
 		api.RemedyResume:       {{health.Facts{Table: health.Table{Pauses: make(schema.Pauses, 1)}}, "an operator can press Resume there"}},
 		api.RemedyResumeHost:   {{health.Facts{Table: health.Table{InheritedDrains: []string{"w1"}}}, "an operator can press Resume on the first page;"}},
 		api.RemedyThaw:         {{health.Facts{Table: health.Table{Now: 4_000_000, Orders: frozen}}, "an administrator can press Thaw"}},
-		api.RemedyFindHold:     {{stranded, "the page of locks has that hold"}},
+		api.RemedyFindHold:     {{stranded, `Lock: <a href="../console/lock?name=db"`}},
 		api.RemedyListHosts:    {{health.Facts{Hosts: slices.Repeat([]api.Host{silent}, 6)}, "check the network; an operator or administrator can press Forget"}},
 	}
 	for _, kind := range declaredRemedies(t) {
@@ -87,6 +88,17 @@ func TestEachRemedyHasACommandAndAButton(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestAStuckHoldNamesItsLockOnlyToViewersWhoMayListIt(t *testing.T) {
+	s := serve(t, access.Rule{Prefix: "db", List: []string{"role:operator"}})
+	for _, standing := range []schema.Standing{schema.StandingStranded, schema.StandingStopped, schema.StandingOverdue} {
+		facts := stuckHold(standing, schema.Detail{Stranded: standing == schema.StandingStranded})
+		s.With(func(f *consoletest.Facts) { f.Status.Problems = facts.Problems() })
+		s.check("/console/jobs", s.Token(keys.Operator), ">db</a>", "!has that hold")
+		s.check("/console/jobs", s.Token(keys.Reader), "w1", "!>db<")
+		s.check("/v1/status", s.Token(keys.Reader), "w1", `!"db"`)
 	}
 }
 

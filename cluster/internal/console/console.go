@@ -171,7 +171,8 @@ type page struct {
 
 	waiters    []*party // the rows that need their reasons: see addReasons
 	params     url.Values
-	pools      map[string]api.Pool // see allPools
+	pools      map[string]api.Pool   // see allPools
+	parents    map[schema.Fence]bool // see hasGuests
 	zone       *time.Location
 	state      *state
 	visibility access.Visibility
@@ -226,7 +227,9 @@ func (c *Console) serve(kind string) http.HandlerFunc {
 		p.visibility, p.Rights = c.control.Visibility(p.Who), c.control.Rights(p.Who)
 		p.Hides = c.control.HidesLocks() && !p.Who.IsAdmin()
 		p.show(s)
-		p.Verdict = c.withJobs(verdictOf(s.status), p)
+		if own := c.withJobs(verdictOf(s.status), p); own.Red || !p.Verdict.Red { // see noteRefusal
+			p.Verdict = own
+		}
 		if s.delegator != nil && kinds[kind].showsTable {
 			p.delegate(r.Context(), s.delegator)
 		}
@@ -259,10 +262,10 @@ func writePage(w http.ResponseWriter, r *http.Request, code int, html []byte) {
 // viewer still gets the public page. Checking a token needs a leader, and people need the console
 // most when the cluster has no leader.
 func (c *Console) signIn(r *http.Request, p *page) (code int) {
-	ctx, cancel := context.WithTimeout(r.Context(), clusterWait)
+	r, cancel := WithPageWait(r)
 	defer cancel()
 	var err error
-	if p.Who, err = c.identify(r.WithContext(ctx)); err == nil {
+	if p.Who, err = c.identify(r); err == nil {
 		return http.StatusOK
 	}
 	return p.noteRefusal(err, http.StatusOK)

@@ -26,7 +26,7 @@ const (
 
 // graph shows who waits for whom. An arrow leads from a waiter to a lock, and from a lock to its
 // holder. An owner is one box, however many locks it holds or waits for. A job also has an arrow to each
-// request that waits inside it.
+// of its steps that is drawn. So a job that nobody waits for is drawn too, with its first lock.
 type graph struct {
 	Width, Height int
 	Boxes         []*box
@@ -34,6 +34,8 @@ type graph struct {
 	Cycle         bool
 	Deadlocks     some[string]
 	More          int // how many locks have waiters but are not shown
+
+	owners, locks map[string]*box
 }
 
 type box struct {
@@ -136,47 +138,100 @@ func graphOf(t schema.Table) graph {
 	queues = prefer(queues, func(q *queue) bool { return slices.ContainsFunc(q.waits, stuck.hasWait) })
 
 	shown := first(queues, graphLocks)
-	g := graph{More: shown.More, Deadlocks: first(stuck.texts, graphFan)}
-	owners := make(map[string]*box)
-	owner := func(name, user string, p schema.Process) *box {
-		if owners[name] == nil {
-			where, _, _ := strings.Cut(p.Host, ".")
-			if _, err := netip.ParseAddr(p.Host); err == nil {
-				where = p.Host
-			}
-			if p.PID != 0 {
-				where = fmt.Sprintf("%s pid %d", where, p.PID)
-			}
-			owners[name] = g.add(name, cmp.Or(user, name), label(where), "/console/search?q="+url.QueryEscape(name))
-		}
-		return owners[name]
-	}
+	g := graph{More: shown.More, Deadlocks: first(stuck.texts, graphFan), owners: make(map[string]*box), locks: make(map[string]*box)}
 	jobs := make(map[schema.Outer]*box)
+	var holds []*schema.Hold
 	var waits []*schema.Wait
 	for _, q := range shown.Rows {
-		lock := g.add(q.name, q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), span(t.Age(q.since))), lockURL(q.name))
-		lock.Lock = true
+		lock := g.lock(q.name, fmt.Sprintf("%d waiting, %v", len(q.waits), span(t.Age(q.since))))
 		for _, h := range first(prefer(prefer(q.holds, holderWaits), stuck.hasHold), graphFan).Rows {
-			connect(lock, owner(h.Owner, h.UserName(), h.Process))
-			jobs[schema.Outer{Fence: h.Fence, ID: h.ID}] = owners[h.Owner]
+			connect(lock, g.holder(h))
+			jobs[h.AsOuter()], holds = g.holder(h), append(holds, h)
 		}
 		for _, w := range first(prefer(prefer(q.waits, waiterHolds), stuck.hasWait), graphFan).Rows {
-			connect(owner(w.Request.Owner, w.Request.UserName(), w.Request.Process), lock)
+			connect(g.waiter(w), lock)
 			waits = append(waits, w)
 		}
 		for _, w := range first(stuck.ahead[q.name], graphFan).Rows {
-			connect(lock, owner(w.Request.Owner, w.Request.UserName(), w.Request.Process))
+			connect(lock, g.waiter(w))
 		}
 	}
 	for _, w := range waits {
 		for _, outer := range w.Request.Inside {
-			if job, inner := jobs[outer], owners[w.Request.Owner]; job != nil && job != inner {
+			if job, inner := jobs[outer], g.waiter(w); job != nil && job != inner {
 				connect(job, inner)
 			}
 		}
 	}
+	g.addJobs(t, holds, waits)
 	g.layOut()
 	return g
+}
+
+// addJobs draws the jobs to which the drawn holds and waiters belong as steps, and the jobs around those.
+func (g *graph) addJobs(t schema.Table, holds []*schema.Hold, waits []*schema.Wait) {
+	byFence, drawn := make(map[schema.Fence]*schema.Hold), make(map[schema.Fence]bool)
+	for _, h := range t.Holds {
+		byFence[h.Fence] = h
+	}
+	for _, h := range holds {
+		drawn[h.Fence] = true
+	}
+	addJob := func(step *box, job *schema.Hold) {
+		if job == nil {
+			return
+		}
+		if g.holder(job) != step {
+			connect(g.holder(job), step)
+		}
+		if !drawn[job.Fence] && len(drawn) < 2*graphLocks*graphFan {
+			connect(g.lock(job.Locks[0], "held for "+span(t.Age(job.Granted)).String()), g.holder(job))
+			drawn[job.Fence], holds = true, append(holds, job)
+		}
+	}
+	for _, w := range waits {
+		addJob(g.waiter(w), byFence[w.Within])
+	}
+	for i := 0; i < len(holds); i++ { // addJob makes the list longer
+		addJob(g.holder(holds[i]), byFence[holds[i].Within()])
+	}
+}
+
+// lock returns the box of a lock, and adds it if it is new. So do holder and waiter for an owner.
+func (g *graph) lock(name, under string) *box {
+	if g.locks[name] == nil {
+		g.locks[name] = g.add(name, name, under, lockURL(name))
+		g.locks[name].Lock = true
+	}
+	return g.locks[name]
+}
+
+func (g *graph) holder(h *schema.Hold) *box {
+	return g.owner(h.Owner, h.UserName(), ownName(h.Call.Name, h.Locks), h.Process)
+}
+
+func (g *graph) waiter(w *schema.Wait) *box {
+	q := &w.Request
+	return g.owner(q.Owner, q.UserName(), ownName(q.Call.Name, q.Locks), q.Process)
+}
+
+func (g *graph) owner(name, user, job string, p schema.Process) *box {
+	if g.owners[name] != nil {
+		return g.owners[name]
+	}
+	where, _, _ := strings.Cut(p.Host, ".")
+	if _, err := netip.ParseAddr(p.Host); err == nil {
+		where = p.Host
+	}
+	if p.PID != 0 {
+		where = fmt.Sprintf("%s pid %d", where, p.PID)
+	}
+	title := cmp.Or(user, name)
+	if job != "" {
+		title += ": " + job
+	}
+	g.owners[name] = g.add(name, title, label(where), "/console/search?q="+url.QueryEscape(name))
+	return g.owners[name]
 }
 
 // prefer returns a list with the matching elements first.
@@ -232,10 +287,11 @@ func (b *box) reaches(goal *box, seen map[*box]bool) bool {
 	return slices.ContainsFunc(b.to, func(next *box) bool { return next == goal || !seen[next] && next.reaches(goal, seen) })
 }
 
-// curve returns the SVG path of an arrow. An arrow that does not lead to the left runs through
-// the gap below the boxes.
+// curve returns the SVG path of an arrow. An arrow that does not lead to the left, or that would pass behind
+// the boxes of its row, runs through the gap below the boxes.
 func curve(from, to *box) string {
-	if to.X < from.X {
+	skipsBoxes := to.Y == from.Y && from.X-to.X > columnStep
+	if to.X < from.X && !skipsBoxes {
 		x, y, endX, endY := from.X, from.Y+boxHeight/2, to.X+boxWidth, to.Y+boxHeight/2
 		return fmt.Sprintf("M%d %dC%d %d %d %d %d %d", x, y, x-24, y, endX+30, endY, endX, endY)
 	}

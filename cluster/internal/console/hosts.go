@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"maps"
 	"net/url"
 	"slices"
 	"time"
@@ -22,6 +23,7 @@ func hostURL(name string) string { return "/console/host?name=" + url.QueryEscap
 type hostRow struct {
 	api.Host
 	Bad     bool
+	Drained bool
 	Contact string
 	Advice  string // printable
 	Command string // printable
@@ -46,6 +48,7 @@ func (p *page) host(g *hosts.Group, left hosts.Left) hostRow {
 		}
 	}
 	r.Name = transport.FromUTF8(r.Name)
+	r.Drained = len(p.drainsOf(r.Name, g.Origins())) > 0
 	return r
 }
 
@@ -81,6 +84,7 @@ func hostList(_ context.Context, p *page) any {
 
 // hostPage is the body of a host's page.
 type hostPage struct {
+	Stops            some[pauseRow]
 	Boots            some[hostRow]
 	Holders, Waiters some[*party]
 }
@@ -93,7 +97,7 @@ func (c *Console) host(ctx context.Context, p *page) any {
 			here[o] = true
 		}
 	}
-	b := hostPage{Boots: paged(p, "hosts", groups, maxRows, p.hostRows())}
+	b := hostPage{Stops: p.stops(p.drainsOf(p.Query, slices.Collect(maps.Keys(here)))), Boots: paged(p, "hosts", groups, maxRows, p.hostRows())}
 	b.Holders, b.Waiters = p.sorted(
 		func(h *schema.Hold) bool { return here[h.Process.Origin()] },
 		func(w *schema.Wait) bool { return here[w.Request.Process.Origin()] })

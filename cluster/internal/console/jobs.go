@@ -137,7 +137,6 @@ func (c *Console) jobList(ctx context.Context, p *page) any {
 // The parameter position itself counts the rows of that batch.
 func (c *Console) findJobs(ctx context.Context, p *page, position string, q history.JobQuery) some[jobRow] {
 	failedAt, otherAt := position+"-failed", position+"-other"
-	batch := func(failed, other string) string { return p.with(position, "", failedAt, failed, otherAt, other) }
 	onlyFailed := q.Failed
 	q.Prefix, q.Recent = true, true
 	var list []api.Job
@@ -157,13 +156,15 @@ func (c *Console) findJobs(ctx context.Context, p *page, position string, q hist
 	if !hasEarlier && !hasLater {
 		return rows
 	}
-	links := cmp.Or(rows.Pager, new(pager))
-	links.Text, links.Last = "", "" // the total is not known
-	if hasEarlier {
-		links.First = batch("", "")
-	}
+	var next []string
 	if hasLater {
-		links.Next = cmp.Or(links.Next, batch(nextFailed, nextOther))
+		next = []string{"", nextFailed, nextOther}
+	}
+	links, batches := cmp.Or(rows.Pager, new(pager)), p.cursorLinks([]string{position, failedAt, otherAt}, next)
+	links.Text, links.Last = "", "" // the total is not known
+	links.Next = cmp.Or(links.Next, batches.Next)
+	if hasEarlier {
+		links.First, links.Previous = batches.First, cmp.Or(links.Previous, batches.Previous)
 	}
 	rows.Pager = links
 	return rows

@@ -6,7 +6,6 @@ package console
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -18,7 +17,6 @@ import (
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/cluster/internal/question"
 	"github.com/lockerd/lockerd/fsm/schema"
-	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -28,11 +26,12 @@ type outcome struct {
 	Text  string `json:"text"` // printable
 }
 
-// The values of outcome.State. The script asks until it is done.
+// The values of outcome.State. The script asks until it is done or unproven.
 const (
 	underWay  = "pending"
 	stuck     = "stuck"     // a person must act
 	untouched = "untouched" // the action has had no effect
+	unproven  = "unproven"  // the holds have ended, and their jobs may still run
 	done      = "done"
 )
 
@@ -60,7 +59,7 @@ func (c *Console) serveOutcome(w http.ResponseWriter, r *http.Request) {
 		return
 	case err != nil:
 	case about.Get("of") == "break":
-		o, err = c.breakOutcome(ctx, c.control.Visibility(who), name, id, about.Get("told"))
+		o, err = c.breakOutcome(ctx, c.control.Visibility(who), readBrokenHold(about, id))
 	case about.Get("of") == "forget":
 		o, err = c.forgetOutcome(ctx, c.control.Visibility(who), name, about.Get("boot"))
 	default:
@@ -78,72 +77,6 @@ func writeJSON(w http.ResponseWriter, code int, v any) {
 	_ = json.NewEncoder(w).Encode(v) // if this fails, the client has gone
 }
 
-// breakOutcome follows one hold. told is its host if the break waits for the end of the job, and otherwise empty.
-func (c *Console) breakOutcome(ctx context.Context, visibility access.Visibility, lock string, fence uint64, told string) (outcome, error) {
-	if !visibility.Sees([]string{lock}) {
-		return outcome{}, errors.New("a lock rule hides this name from you")
-	}
-	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Locks, Visibility: visibility, Lock: lock})
-	if err != nil {
-		return outcome{}, err
-	}
-	holds, name := a.Locks.Holds, shortName(lock)
-	if i := slices.IndexFunc(holds, func(h api.Hold) bool { return h.Fence == fence }); i >= 0 {
-		return stillHeld(name, holds[i]), nil
-	}
-	job := "its job has not reported an end, and may still run"
-	if told != "" {
-		// The table does not record how a broken hold has ended. Only a second break, or a pause for failover, ends it before its job.
-		job = "its job has ended or is paused"
-		if c.isConnected(ctx, visibility, told) {
-			job = "its job has ended"
-		}
-		job += ", unless somebody has forced the break"
-	}
-	switch {
-	case len(holds) > 0:
-		return outcomeOf(done, "The hold is over; %s. Another job holds %s.", job, name), nil
-	case visibility != nil: // a job that also has a hidden lock may hold this one
-		return outcomeOf(done, "The hold is over; %s.", job), nil
-	}
-	return outcomeOf(done, "%s is free; %s.", name, job), nil
-}
-
-// isConnected reports whether a host is known to have a connected node.
-func (c *Console) isConnected(ctx context.Context, visibility access.Visibility, host string) bool {
-	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Visibility: visibility})
-	return err == nil && slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.State == api.HostConnected })
-}
-
-func stillHeld(name string, h api.Hold) outcome {
-	e := h.Ending
-	isBroken := e != nil && e.Cause == schema.CauseBroken.String()
-	switch {
-	case isBroken:
-	case h.Stranded: // the table refuses a plain break in this case and in the next
-		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h), true))
-	case h.Suspended != nil && h.Suspended.Ending:
-		return outcomeOf(stuck, "%s is still held, because its saved job may still run on %s: press Break again later.", name, explain.Name(h.Host))
-	default:
-		return outcomeOf(untouched, "%s is still held, and is not broken: press its button again.", name)
-	}
-	left := e.Left
-	if e.NoticeLeft != nil {
-		left = *e.NoticeLeft
-	}
-	switch {
-	case e.Awaits == api.AwaitsGuests:
-		return outcomeOf(underWay, "%s is still held, until the jobs inside that hold have ended.", name)
-	case explain.Silent(h), explain.AwaitsWrites(h), h.Stranded:
-		return outcomeOf(stuck, "%s is still held: %s.", name, withButtons(explain.Doubt(h), true))
-	case !e.Late && left > 0:
-		return outcomeOf(underWay, "%s is still held: %s.", name, explain.GoneWithin(span(left).String()))
-	case h.PID == 0:
-		return outcomeOf(stuck, "%s is still held: end its job, or press Break now.", name)
-	}
-	return outcomeOf(stuck, "%s is still held: end pid %d on %s, or press Break now.", name, h.PID, explain.Name(h.Host))
-}
-
 func (c *Console) forgetOutcome(ctx context.Context, visibility access.Visibility, host, boot string) (outcome, error) {
 	a, err := c.node.Inquire(ctx, question.Question{Topic: question.Hosts, Visibility: visibility})
 	if err != nil {
@@ -151,22 +84,24 @@ func (c *Console) forgetOutcome(ctx context.Context, visibility access.Visibilit
 	}
 	name := shortName(host)
 	if !slices.ContainsFunc(a.Hosts, func(h api.Host) bool { return transport.FromUTF8(h.Name) == host && h.Boot == boot && h.Holds > 0 }) {
+		const caveat = "If the host is only cut off, their jobs may still run."
 		if visibility != nil {
-			return outcomeOf(done, "The holds of %s that you may see have ended. Lock rules may hide others.", name), nil
+			return outcomeOf(unproven, "The holds of %s that you may see have ended. Lock rules may hide others. %s", name, caveat), nil
 		}
-		return outcomeOf(done, "The holds of %s have ended.", name), nil
+		return outcomeOf(unproven, "The holds of %s have ended. %s", name, caveat), nil
 	}
 	a, err = c.node.Inquire(ctx, question.Question{Topic: question.Locks, Visibility: visibility, Host: host})
-	var locks []string
+	var parts []string
 	var left int64
-	for _, h := range keep(a.Locks.Holds, func(h api.Hold) bool { return h.Ending != nil }) {
-		locks, left = append(locks, transport.FromUTF8(h.Lock)), max(left, h.Ending.Left)
+	// After a forget, a hold stays only for its failover time. One without that time ends for another reason, such as a break.
+	for _, h := range keep(a.Locks.Holds, func(h api.Hold) bool { return h.Ending != nil && h.Failover != 0 }) {
+		parts, left = append(parts, partsOf(h)...), max(left, h.Ending.Left)
 	}
-	if locks == nil {
+	if left <= 0 {
 		return outcomeOf(untouched, "%s still has its holds: press Forget again.", name), err
 	}
 	return outcomeOf(underWay, "%s still holds %s for up to %v, until its jobs must have paused. If it is certainly down, press Break now on each hold.",
-		name, elide(strings.Join(locks, ", "), maxPhrase), span(left)), err
+		name, elide(joined(parts), 2*maxPhrase), span(left)), err
 }
 
 func (c *Console) thawOutcome(ctx context.Context, id uint64) (outcome, error) {

@@ -136,32 +136,6 @@ func (p *page) order(o api.OrderInfo) orderRow {
 	return r
 }
 
-type pauseRow struct {
-	What, By, Reason string
-	For              span
-	Holds, Waiters   int
-	Resume           *action
-}
-
-func (p *page) pause(v api.Pause) pauseRow {
-	name := shortName(transport.FromUTF8(v.Name))
-	r := pauseRow{By: transport.FromUTF8(v.By), Reason: transport.FromUTF8(v.Reason), For: span(v.Ago), Holds: v.Holds, Waiters: v.Waiters}
-	switch {
-	case v.Scope == api.ScopeHost:
-		r.What = "host " + name
-	case v.Scope == api.ScopeLock:
-		r.What = "lock " + name
-	case v.Scope == api.ScopeSlot:
-		r.What = "slot " + v.Slots + " of " + name
-	case name == "":
-		r.What = "all locks"
-	default:
-		r.What = "locks that begin with " + name
-	}
-	r.Resume = p.resumeButton(api.PauseRequest{Scope: v.Scope, Name: v.Name, Slots: v.Slots}, r.What)
-	return r
-}
-
 type nodeRow struct {
 	Name, Role, Host, Version, Note string
 	Unreachable                     bool

@@ -4,8 +4,12 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"net/url"
 	"slices"
 	"strconv"
+	"strings"
+
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 // This file divides long lists into pages.
@@ -17,6 +21,7 @@ var (
 	positions = []string{
 		"holds", "waiters", "queues", "pauses", "nodes", "hosts", "groups", "names", "pools", "slots", "users", "before",
 		"jobs", "jobs-failed", "jobs-other", "named", "named-failed", "named-other",
+		"before-trail", "jobs-trail", "named-trail",
 	}
 )
 
@@ -60,6 +65,40 @@ func (p *page) pager(position string, total, size int) *pager {
 		g.Next, g.Last = link(from+size), link((total-1)/size*size)
 	}
 	return g
+}
+
+// A list that is read from a cursor cannot be read backwards. So its links carry a trail, which has the positions of
+// the earlier pages, as queries with blanks between them. A long trail forgets its beginning.
+
+// cursorLinks returns the links to the neighbours of a page. The parameters in names say where the page begins, and next has their
+// values for the next page, or is nil. The first name, with "-trail", is the parameter of the trail.
+func (p *page) cursorLinks(names, next []string) (links pager) {
+	trailName := names[0] + "-trail"
+	link := func(values, trail []string) string {
+		pairs := []string{trailName, strings.Join(trail, " ")}
+		for i, name := range names {
+			pairs = append(pairs, name, values[i])
+		}
+		return p.with(pairs...)
+	}
+	here, trail := url.Values{}, strings.Fields(p.params.Get(trailName))
+	for _, name := range names {
+		here.Set(name, p.params.Get(name))
+	}
+	links.First = link(make([]string, len(names)), nil)
+	if last := len(trail) - 1; last >= 0 {
+		there, _ := url.ParseQuery(trail[last]) // it skips a malformed pair
+		links.Previous = link(describe(names, len(names), there.Get).Rows, trail[:last])
+	}
+	if next == nil {
+		return links
+	}
+	trail = append(trail, here.Encode())
+	for len(trail) > 0 && (len(strings.Join(trail, " ")) > schema.MaxName || len(link(next, trail)) > maxQuery) {
+		trail = trail[1:]
+	}
+	links.Next = link(next, trail)
+	return links
 }
 
 // paged is like describe, for the page of the list that the viewer has chosen.

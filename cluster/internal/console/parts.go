@@ -5,6 +5,7 @@ package console
 
 import (
 	"iter"
+	"maps"
 	"slices"
 
 	"github.com/lockerd/lockerd/fsm/schema"
@@ -23,17 +24,34 @@ func (p *page) partOn(chosen func(lock string) bool) schema.Table {
 	return p.part(holdsOn(p.table, chosen), keep(p.table.Waits, func(w *schema.Wait) bool { return slices.ContainsFunc(w.Request.Locks, chosen) }))
 }
 
-// contended returns the table of the waiters, and of the holds that they wait for or that a deadlock names.
+// contended returns the table of the waiters, of the holds that they wait for or that a deadlock names, and of the jobs
+// to which all these belong as steps.
 func (p *page) contended() schema.Table {
-	waited, outer := longestWaits(p.table.Waits), make(map[schema.Fence]bool)
+	waited, wanted := longestWaits(p.table.Waits), make(map[schema.Fence]bool)
 	for _, c := range p.table.Deadlocks {
 		for _, l := range c.Links {
-			outer[l.Outer] = true
+			wanted[l.Outer] = true
 		}
 	}
+	for _, w := range p.table.Waits {
+		wanted[w.Within] = true
+	}
 	isWaited := func(lock string) bool { _, ok := waited[lock]; return ok }
-	holds := keep(p.table.Holds, func(h *schema.Hold) bool { return outer[h.Fence] || slices.ContainsFunc(h.Locks, isWaited) })
-	return p.part(holds, slices.Clone(p.table.Waits))
+	within := make(map[schema.Fence]schema.Fence)
+	for _, h := range p.table.Holds {
+		if h.Within() != 0 {
+			within[h.Fence] = h.Within()
+		}
+		if slices.ContainsFunc(h.Locks, isWaited) {
+			wanted[h.Fence] = true
+		}
+	}
+	for _, f := range slices.Collect(maps.Keys(wanted)) {
+		for job := within[f]; job != 0 && !wanted[job]; job = within[job] {
+			wanted[job] = true
+		}
+	}
+	return p.part(keep(p.table.Holds, func(h *schema.Hold) bool { return wanted[h.Fence] }), slices.Clone(p.table.Waits))
 }
 
 // longestWaits returns when the longest wait for each lock began.

@@ -39,17 +39,30 @@ func (f *historyFilter) moment(text string, zone *time.Location) int64 {
 	return max(at.UnixMilli(), 1)
 }
 
+// endOfMinute returns the end of the minute in a field, or 0. A period "to 23:15" includes a run at 23:15:41.
+func (f *historyFilter) endOfMinute(text string, zone *time.Location) int64 {
+	at := f.moment(text, zone)
+	if at == 0 {
+		return 0
+	}
+	return at + time.Minute.Milliseconds()
+}
+
 // records returns the page of a query's records that the viewer has chosen.
 func (c *Console) records(ctx context.Context, p *page, q history.Query, when period) (rows some[pastRow], ok bool) {
-	var links pager
 	cursor, err := history.ParseCursor(p.params.Get("before"))
 	if err == nil {
-		q.Cursor, links.First = cursor, p.with("before", "")
+		q.Cursor = cursor
 	}
 	q.Limit = maxRows
 	x, ok := c.past(ctx, p, q, when)
+	var next []string
 	if ok && !x.Done {
-		links.Next = p.with("before", x.Next.String())
+		next = []string{x.Next.String()}
+	}
+	links := p.cursorLinks([]string{"before"}, next)
+	if err != nil {
+		links.First, links.Previous = "", ""
 	}
 	rows = describe(x.records, len(x.records), p.pastRow)
 	if links != (pager{}) {

@@ -27,9 +27,14 @@ var nextLink = regexp.MustCompile(`href="([^"]*)" rel="next"`)
 // allPages returns each match of a pattern, on a page and on all its next pages.
 func (s site) allPages(path, pattern string) (found [][]string) {
 	s.t.Helper()
-	for range 100 {
+	var earlier [][]string
+	for i := range 100 {
 		_, body := s.get(path, "")
-		found = append(found, regexp.MustCompile(pattern).FindAllStringSubmatch(body, -1)...)
+		rows := regexp.MustCompile(pattern).FindAllStringSubmatch(body, -1)
+		if i > 0 {
+			s.checkPrevious(path, body, pattern, earlier)
+		}
+		found, earlier = append(found, rows...), rows
 		next := nextLink.FindStringSubmatch(body)
 		if next == nil {
 			return found
@@ -39,6 +44,20 @@ func (s site) allPages(path, pattern string) (found [][]string) {
 	}
 	s.t.Fatalf("%s has no last page", path)
 	return nil
+}
+
+// checkPrevious checks that a later page leads back to the page before it, which had these matches.
+func (s site) checkPrevious(path, body, pattern string, want [][]string) {
+	s.t.Helper()
+	link := regexp.MustCompile(`href="([^"]*)" rel="prev"`).FindStringSubmatch(body)
+	if link == nil {
+		s.t.Fatalf("%s has no previous page", path)
+	}
+	base, _, _ := strings.Cut(path, "?")
+	_, body = s.get(base+html.UnescapeString(link[1]), "")
+	if got := regexp.MustCompile(pattern).FindAllStringSubmatch(body, -1); len(got) != len(want) || len(got) > 0 && got[0][0] != want[0][0] {
+		s.t.Errorf("the page before %s has %q, want %q", path, got, want)
+	}
 }
 
 // checkRows checks that the pages have so many different matches, and none twice.

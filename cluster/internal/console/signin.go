@@ -7,9 +7,12 @@ package console
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"net/http"
 
+	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/cluster/internal/access"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -39,6 +42,15 @@ func IsNavigation(r *http.Request) bool {
 	return kindOf(r) != "" && r.Header.Get("Authorization") == "" && !isFromProgram(r)
 }
 
+// WithPageWait limits how long the check of a token may take, if the request is for a page. Without a leader, a page must soon say so.
+func WithPageWait(r *http.Request) (*http.Request, context.CancelFunc) {
+	if kindOf(r) == "" {
+		return r, func() {}
+	}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), clusterWait, fmt.Errorf("no answer within %v", clusterWait))
+	return r.WithContext(ctx), cancel
+}
+
 // ServeSignIn answers with the frame of a page, which shows nothing of the cluster. refusal is nil for a navigation.
 // It writes nothing, and returns false, if the request is not for a page.
 func ServeSignIn(w http.ResponseWriter, r *http.Request, refusal error) bool {
@@ -65,11 +77,15 @@ func ServeSignIn(w http.ResponseWriter, r *http.Request, refusal error) bool {
 }
 
 // noteRefusal says why the viewer lacks the rights of a token, and returns the HTTP status. That is inDoubt if
-// the token could not be checked.
+// the token could not be checked. The top line is then red, which tells no more than /readyz tells everybody.
 func (p *page) noteRefusal(err error, inDoubt int) (code int) {
 	denied, ok := errors.AsType[*access.Denied](err)
 	if !ok {
 		p.Notes = append(p.Notes, "Your token counts again when the cluster answers: "+err.Error())
+		p.Verdict = verdict{Red: true, Line: api.Problem{
+			Text: "The cluster is down, or this node is cut off from it: no leader answers.",
+			Do:   "Run lockctl status on a server. This page retries by itself.",
+		}}
 		return inDoubt
 	}
 	p.Notes = append(p.Notes, "You are not signed in: "+err.Error())

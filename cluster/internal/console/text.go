@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/lockerd/lockerd/internal/settings/explain"
 	"github.com/lockerd/lockerd/transport"
 )
 
@@ -52,6 +53,31 @@ func (d span) String() string {
 }
 
 func shortName(s string) string { return elide(s, maxName) }
+
+// listOf names some locks in a sentence, and counts those for which it has no room.
+func listOf(locks []string) string {
+	list := describe(locks, 2*maxNames, shortName)
+	if list.More > 0 {
+		list.Rows = append(list.Rows, fmt.Sprint(list.More, " more"))
+	}
+	return joined(list.Rows)
+}
+
+// joined returns a text such as "a, b and c".
+func joined(parts []string) string {
+	if last := len(parts) - 1; last > 0 {
+		return strings.Join(parts[:last], ", ") + " and " + parts[last]
+	}
+	return strings.Join(parts, "")
+}
+
+// partOf names what a hold has of a lock: some slots, or with none the lock itself.
+func partOf(lock string, slots []uint32) string {
+	if len(slots) == 0 {
+		return shortName(lock)
+	}
+	return elide(explain.NamedSlots(explain.SlotRanges(slots)), maxPhrase) + " of " + shortName(lock)
+}
 
 // elide makes a text printable. Of a text with more than n characters it leaves out the middle, because long names often
 // differ only at their ends.

@@ -92,7 +92,7 @@ type pastRow struct {
 func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	name, lengths := p.choose("last", "24h", windowNames...)
 	filter := historyFilter{Lock: p.Query, Job: p.jobPart(), Since: p.params.Get("since"), Until: p.params.Get("until"), Last: name}
-	when := period{since: filter.moment(filter.Since, p.zone), until: filter.moment(filter.Until, p.zone), length: windows[name]}
+	when := period{since: filter.moment(filter.Since, p.zone), until: filter.endOfMinute(filter.Until, p.zone), length: windows[name]}
 	q := history.Query{Lock: []byte(p.Query), JobPart: []byte(p.jobPart())}
 	x, ok := c.past(ctx, p, q, when)
 	if !ok {
@@ -106,7 +106,7 @@ func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	if t.from < t.to {
 		t.skipUnknownStart(p, x)
 	} else {
-		filter.Flaws = append(filter.Flaws, "The period is empty, because it begins in the future, or not before its end. Choose an earlier beginning.")
+		filter.Flaws = append(filter.Flaws, "The period is empty, because it begins in the future, or after its end. Choose an earlier beginning.")
 	}
 	t.from = min(t.from, t.to-1000)
 	var holds []*history.Record
@@ -128,7 +128,26 @@ func (c *Console) timeline(ctx context.Context, p *page) *timeline {
 	if !ok {
 		return nil
 	}
+	t.anchorLinks()
 	return t
+}
+
+// anchorLinks makes the links lead to the history also without script, and in a new tab. It is far down on its page.
+func (t *timeline) anchorLinks() {
+	var links []*string
+	for _, options := range [][]option{t.Windows, t.Filters} {
+		for i := range options {
+			links = append(links, &options[i].URL)
+		}
+	}
+	if g := t.Records.Pager; g != nil {
+		links = append(links, &g.First, &g.Previous, &g.Next)
+	}
+	for _, link := range links {
+		if *link != "" {
+			*link += "#history"
+		}
+	}
 }
 
 // skipUnknownStart makes the timeline begin where the records do.

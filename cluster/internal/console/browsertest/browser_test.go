@@ -52,6 +52,10 @@ func TestConsoleInChromium(t *testing.T) {
 		{"ReloadedPageRecovers", reloadedPageRecovers},
 		{"NoticeOfALostNodeStaysInView", noticeOfALostNodeStaysInView},
 		{"LongNamesKeepTheLayout", longNamesKeepTheLayout},
+		{"DismissClosesWhatItsDialogLists", dismissClosesWhatItsDialogLists},
+		{"BreakReportsEachLock", breakReportsEachLock},
+		{"ListsStayInView", listsStayInView},
+		{"PagesSayWhatHoldsJobsBack", pagesSayWhatHoldsJobsBack},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newTab(t, browser)
@@ -361,7 +365,7 @@ func administratorActs(b *tab) {
 	b.click("#orders .action")
 	b.awaitGone("fsfreeze")
 	b.click("#pauses .action")
-	b.until("the node gets the request to resume", func() bool { return b.resumed.Load() == `{"scope":"host","name":"farm9"}` })
+	b.until("the node gets the request to resume", func() bool { return b.resumed.Load() == `{"scope":"host","name":"farm9."}` })
 	b.click("#session")
 	b.awaitGone("Resume")
 }

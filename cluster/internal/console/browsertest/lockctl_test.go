@@ -104,7 +104,7 @@ func fullPoolAgreesWithLockctl(b *tab) {
 	if !slices.Equal(sentences(slots), sentences(why)) {
 		b.t.Errorf("lockctl slots says:\n%s\nbut lockctl why says:\n%s", slots, why)
 	}
-	for path, rows := range map[string]string{"/console/pools": ".waiting li", "/console/lock?name=gpu": "section:nth-of-type(2) tbody tr"} {
+	for path, rows := range map[string]string{"/console/pools": ".waiting li", "/console/lock?name=gpu": "section:nth-of-type(3) tbody tr"} {
 		b.open(path)
 		got := eval[[]string](b, fmt.Sprintf(`[...document.querySelectorAll(%q)].map((e) => e.querySelector("b").title + " " + e.innerText.includes("at the cap"))`, rows))
 		said := sentences(strings.Join(b.texts("main p"), "\n"))

@@ -9,6 +9,9 @@ import (
 
 	"github.com/chromedp/chromedp"
 
+	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/cluster/internal/console/consoletest"
+	"github.com/lockerd/lockerd/cluster/internal/health"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/conn/keys"
 )
@@ -89,6 +92,109 @@ func failedRowLeadsToTheEndOfItsOutput(b *tab) {
 	b.await("1 running")
 	if after := eval[string](b, position); after != before {
 		b.t.Errorf("an update has scrolled from %s to %s", before, after)
+	}
+}
+
+// follow clicks the link with a text, in a part of the page.
+func (b *tab) follow(part, text string) {
+	b.t.Helper()
+	eval[bool](b, fmt.Sprintf(`{
+		const link = [...document.querySelectorAll(%q + " a")].find((a) => a.innerText === %q);
+		link.scrollIntoView({block: "center"}), link.click(), true;
+	}`, part, text))
+}
+
+// The viewer is signed in to a private port, so a navigation would begin with an empty page, which has no anchor.
+func listsStayInView(b *tab) {
+	minute := time.Now().Add(-time.Hour).Truncate(time.Minute)
+	b.Backdate(time.Since(minute.Add(41 * time.Second)))
+	b.runJob(jobOf("db", "first"), "", 3)
+	b.Advance(10 * time.Minute)
+	for i := range 110 {
+		b.runJob(jobOf("db", fmt.Sprintf("run%03d", i)), "", 0)
+	}
+	for i := range 60 {
+		b.Take(fmt.Sprint("waiter", i), "farm1", int32(i+2), "db")
+	}
+	b.visitor.Store(true)
+	b.open("/console/lock?name=db")
+	b.signIn(b.Token(keys.Reader))
+	b.await("job run109")
+	check := func(step, list, firstRow string) {
+		b.t.Helper()
+		b.until(step+" shows "+firstRow, func() bool {
+			return strings.Contains(strings.Join(b.texts(list+" tbody tr:first-child"), ""), firstRow)
+		})
+		if !b.isInView(list+" tbody b") || eval[float64](b, "scrollY") == 0 {
+			b.t.Fatalf("after %s, the first row is out of view, or the page is at its top", step)
+		}
+	}
+	const history, waiters = "#history", "section:nth-of-type(3)"
+	for _, step := range [][3]string{
+		{history, "Next page", "run060"},
+		{history, "Next page", "run010"},
+		{history, "Previous page", "run060"},
+		{history, "Previous page", "waiter0"},
+		{history, "failed", "job first"},
+		{history, "all", "waiter0"},
+	} {
+		b.follow(step[0], step[1])
+		check(step[1], step[0], step[2])
+	}
+	eval[bool](b, fmt.Sprintf(`{
+		const form = document.querySelector(".filter"), at = new Date(%d);
+		form.until.value = new Date(at - 60000 * at.getTimezoneOffset()).toISOString().slice(0, 16);
+		form.scrollIntoView({block: "center"}), form.requestSubmit(), true;
+	}`, minute.UnixMilli()))
+	check("a filter up to the minute of the first run", history, "job first")
+	eval[bool](b, "history.back(), true")
+	check("the browser's Back", history, "waiter0")
+	if got := eval[string](b, `document.querySelector(".filter").until.value`); got != "" {
+		b.t.Errorf("after Back, the filter still shows %s", got)
+	}
+	b.follow(waiters, "Next page")
+	check("the next page of waiters", waiters, "waiter51")
+}
+
+func pagesSayWhatHoldsJobsBack(b *tab) {
+	nightly := jobOf("nightly", "")
+	nightly.ID = schema.RequestID{1}
+	job := schema.Outer{Fence: b.Apply(nightly).Fence, ID: nightly.ID}
+	for i, name := range []string{"fetch", "build"} {
+		step := jobOf("vcs", name)
+		step.Owner, step.Process.PID, step.Inside = fmt.Sprintf("farm1_%d_ann", i+2), int32(i+2), []schema.Outer{job}
+		b.Apply(step)
+	}
+	b.Apply(schema.Pause{Scope: schema.ScopeHost, Name: "farm1", By: "bob@desk", Reason: "new disk"})
+	b.Apply(schema.Pause{Scope: schema.ScopeLock, Name: "vcs", By: "cyd@desk", Reason: "upgrade"})
+	b.Apply(schema.Pause{Scope: schema.ScopePrefix, Name: "v", By: "dan@desk"})
+	stuck := &schema.Hold{Fence: 7, Locks: []string{"archive"}, Process: schema.Process{Host: "farm2"}, Detail: &schema.Detail{Stranded: true}}
+	facts := health.Facts{Holds: health.Holds{Findings: []schema.Finding{{Hold: stuck, Standing: schema.StandingStranded, Wanted: true}}}}
+	b.With(func(f *consoletest.Facts) {
+		f.Status.Problems = slices.DeleteFunc(facts.Problems(), func(p api.Problem) bool { return p.Check != "stuck" })
+	})
+	b.open("/")
+	b.signIn(b.Token(keys.Operator))
+	for _, c := range []struct {
+		path, part string
+		want       []string
+	}{
+		{"/console/host?name=farm1.example.org", "#stops", []string{"Drained", "bob@desk", "new disk", "Resume"}},
+		{"/console/lock?name=vcs", "#stops", []string{"Paused", "cyd@desk", "upgrade", "locks that begin with v", "dan@desk"}},
+		{"/console/hosts", "tbody", []string{"drained"}},
+		{"/console/jobs", "#verdict a", []string{"archive"}},
+		{"/console/graph", ".graph", []string{"nightly", "ann: fetch", "ann: build"}},
+	} {
+		b.open(c.path)
+		b.await("(operator)")
+		got := eval[string](b, fmt.Sprintf("document.querySelector(%q).textContent", c.part))
+		if slices.ContainsFunc(c.want, func(text string) bool { return !strings.Contains(got, text) }) {
+			b.t.Errorf("%s says %q, want %q", c.path, got, c.want)
+		}
+	}
+	// nightly to its holder, that to both steps, one step to vcs, and vcs to the other
+	if arrows := len(b.texts(".arrow")); arrows != 5 || b.shows("cycle") {
+		b.t.Errorf("the graph has %d arrows, want 5 without a cycle", arrows)
 	}
 }
 

@@ -17,14 +17,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
 
 	"github.com/lockerd/lockerd/internal/test/testenv"
 )
 
 // farmScript starts three servers with the settings of lockctl init, a worker w1 with a boot id of its own, and nginx.
+// The hosts have no files of time zones. The agent of w1 is killed when the file "cut" appears, and its jobs run on.
 const farmScript = `
 mount -t tmpfs run /run
+if [ -d /usr/share/zoneinfo ]; then mount -t tmpfs zones /usr/share/zoneinfo; fi
 ip link set lo up
 ip netns add w1
 ip link add eth0 type veth peer name eth0 netns w1
@@ -51,9 +54,13 @@ cat /proc/sys/kernel/random/uuid >boot
 ip netns exec w1 unshare --uts --pid --mount-proc --kill-child sh -ec '
 	hostname w1; mount -t tmpfs run /run; mkdir /run/lockerd; mount --bind boot /proc/sys/kernel/random/boot_id
 	lockerd --config site/agent/lockerd.toml --key-file site/agent/agent.key --data-dir data9 --advertise 192.0.2.9 --executors "" &
+	agent=$!
 	until lockctl locks >/dev/null 2>&1; do sleep 0.2; done
-	lockersh --lock stays --failover 5m -- sh -c ": >works; exec sleep 600"' >>log 2>&1 &
-echo $! >pid9
+	lockersh --lock stays --failover 5m -- sh -c ": >works; exec sleep 600" &
+	lockersh --all --lock data --lock tape --failover off -- sh -c "while :; do : >beats; sleep 1; done" &
+	until [ -e cut ]; do sleep 0.2; done
+	kill -KILL $agent
+	wait' >>log 2>&1 &
 nginx -p . -c nginx.conf -e stderr >>log 2>&1
 `
 
@@ -137,8 +144,8 @@ func TestOnCallBehindTheGuidesNginx(t *testing.T) {
 	f.shell(farmScript)
 	defer f.try("fsfreeze --unfreeze volume") // fails if the test has thawed it
 	f.ctx = startChromium(t, chromedp.IgnoreCertErrors)
-	f.eventually("test -e works")
-	f.shell("ip -n w1 addr flush dev eth0; kill -KILL $(cat pid9)")
+	f.eventually("test -e works && test -e beats")
+	f.shell("ip -n w1 addr flush dev eth0; : >cut")
 	for _, c := range []struct {
 		name string
 		run  func(farm)
@@ -149,7 +156,11 @@ func TestOnCallBehindTheGuidesNginx(t *testing.T) {
 		{"OperatorStopsGrantsAndDismisses", operatorStopsGrantsAndDismisses},
 		{"AdministratorThaws", administratorThaws},
 		{"OperatorForgetsADeadHost", operatorForgetsADeadHost},
+		{"DismissSparesTheFailureThatItsRowLacks", dismissSparesTheFailureThatItsRowLacks},
+		{"TimesAreInTheBrowsersZone", timesAreInTheBrowsersZone},
+		{"RequestWithoutAHostHeaderArrives", requestWithoutAHostHeaderArrives},
 		{"LeaderChangesDuringABreak", leaderChangesDuringABreak},
+		{"ClusterWithoutAQuorumTurnsRed", clusterWithoutAQuorumTurnsRed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := farm{&tab{t: t, ctx: f.ctx, url: f.url}, dir}
@@ -229,7 +240,7 @@ func operatorBreaksSixSlowJobs(f farm) {
 		f.press(fmt.Sprint("Break slow", i))
 	}
 	f.press("Break quick")
-	f.awaitResult("quick is free; its job has ended")
+	f.awaitResult("Break quick: The hold is over, and its job has ended")
 	for i := range 6 {
 		f.awaitResult(fmt.Sprint("slow", i, " is still held: its job should be gone within "))
 	}
@@ -245,7 +256,7 @@ func operatorStopsGrantsAndDismisses(f farm) {
 	f.shell("USER=bob lockersh --lock report -- false || true")
 	f.as("operator", "console/job?name=report")
 	f.press("Dismiss report")
-	f.awaitResult("are dismissed")
+	f.awaitResult("You have dismissed")
 	f.shell("lockctl jobs --check report")
 	for path, button := range map[string]string{"console/lock?name=report": "Pause lock report", "console/host?name=w1": "Drain host w1"} {
 		f.open(path)
@@ -255,6 +266,40 @@ func operatorStopsGrantsAndDismisses(f farm) {
 		f.press("Resume")
 		f.eventually("! lockctl pauses | grep 'new disk'")
 	}
+}
+
+func dismissSparesTheFailureThatItsRowLacks(f farm) {
+	f.shell(fmt.Sprintf(`lockersh --lock books --job nightly2 -- false || true
+		USER=bob setpriv --reuid %d --regid %[1]d --clear-groups lockersh --lock books --job payroll -- false || true`, otherUser))
+	isOpen := func(job string) bool { return strings.Contains(f.shell("lockctl jobs --check books || true"), job) }
+	if !isOpen("nightly2") || !isOpen("payroll") {
+		f.t.Fatal("the failures are not open")
+	}
+	f.as("operator", "console/search?q=nightly2")
+	f.press("Dismiss books")
+	f.awaitResult("dismissed")
+	if isOpen("nightly2") || !isOpen("payroll") {
+		f.t.Errorf("only payroll should be open, but lockctl says: %s", f.shell("lockctl jobs --check books || true"))
+	}
+}
+
+func timesAreInTheBrowsersZone(f farm) {
+	setZone := func(name string) {
+		if _, err := chromedp.Call(f.ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: name}); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+	setZone("Asia/Calcutta")
+	defer setZone("")
+	f.as("reader", "console/lock?name=any")
+	if !f.shows("Times are in IST") {
+		f.t.Error("the times are not in the zone of the browser")
+	}
+}
+
+// A request of HTTP/3 has no Host header. This one lacks it too, and works with every build of nginx.
+func requestWithoutAHostHeaderArrives(f farm) {
+	f.shell("curl -fsSk --http1.0 --no-alpn -H Host: --request-target " + f.url + "healthz " + f.url)
 }
 
 func administratorThaws(f farm) {
@@ -273,7 +318,19 @@ func administratorThaws(f farm) {
 
 func operatorForgetsADeadHost(f farm) {
 	f.as("operator", "console/host?name=w1")
+	f.press("Break data")
+	f.awaitResult("still held")
 	f.press("Forget w1")
+	f.awaitResult("data is free")
+	f.shell("rm beats")
+	f.eventually("test -e beats")
+	if green := f.texts("#results .done"); slices.ContainsFunc(green, func(line string) bool { return strings.Contains(line, "data is free") }) {
+		f.t.Fatalf("the job still runs, but these results are green: %q", green)
+	}
+	f.awaitResult("nothing shows that its job has ended, so it may still run. data is free. tape is free.")
+	if got := eval[string](f.tab, "asked"); !strings.Contains(got, "data, stays and tape") {
+		f.t.Errorf("the dialog of Forget says %q", got)
+	}
 	f.awaitResult("w1 still holds stays for up to ")
 	f.press("Break now stays")
 	f.awaitResult("The holds of w1 have ended")
@@ -287,5 +344,18 @@ func leaderChangesDuringABreak(f farm) {
 	f.press("Break deaf")
 	f.awaitResult("Break deaf: ")
 	f.shell("kill -KILL $(cat pid2)")
-	f.awaitResult("deaf is free; its job has ended")
+	f.awaitResult("Break deaf: The hold is over, and its job has ended")
+}
+
+func clusterWithoutAQuorumTurnsRed(f farm) {
+	f.as("reader", "")
+	f.shell("kill -KILL $(cat pid3); kill -KILL $(cat pid2) || true") // an earlier subtest kills n2
+	for _, when := range []string{"in the open page", "in a new page"} {
+		f.await("Your token counts again")
+		f.until("the page no longer shows the cluster", func() bool { return len(f.texts("footer")) == 0 })
+		if red := f.texts("#verdict.red"); len(red) != 1 || !strings.Contains(red[0], "The cluster is down") {
+			f.t.Fatalf("the red line %s is %q", when, red)
+		}
+		f.open("console/jobs")
+	}
 }

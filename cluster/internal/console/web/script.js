@@ -72,26 +72,62 @@ function morph(old, fresh) {
 	olds.slice(news.length).forEach((child) => child.remove());
 }
 
-// update shows a new version of the page. If the link or button with the focus has moved, the focus follows it.
-function update(page) {
-	const focused = document.activeElement, section = focused?.closest("section"), hadOutput = $("tail");
-	document.title = page.title;
-	for (const id of ["top", "main"]) morph($(id), page.getElementById(id));
+// keepingFocus makes a change to the page. If the link or button with the focus has moved, the focus follows it.
+function keepingFocus(change) {
+	const focused = document.activeElement, section = focused?.closest("section, #results");
+	change();
 	if (focused && !focused.isConnected && purpose(focused)) {
 		const controls = (section?.isConnected ? section : $("main")).querySelectorAll("a, button");
 		[...controls].find((control) => purpose(control) === purpose(focused))?.focus({ preventScroll: true });
 	}
+}
+
+// update shows a new version of the page.
+function update(page) {
+	const hadOutput = $("tail");
+	document.title = page.title;
+	keepingFocus(() => ["top", "main"].forEach((id) => morph($(id), page.getElementById(id))));
 	if (!hadOutput) showEndOfOutput();
+	arrive?.();
+	arrive = null;
+}
+
+// go shows this page with another query. A navigation would begin at the top, and for a signed-in user with an empty page.
+// list is the list whose page changes, if one does.
+let arrive;
+function go(url, list) {
+	if (url) history.pushState(null, "", url);
+	arrive = () => {
+		for (const form of $("main").querySelectorAll("form")) form.reset(); // to the values that the node has sent
+		if (!list?.isConnected) return;
+		if (list.getBoundingClientRect().top < 0) list.scrollIntoView();
+		list.querySelector("a")?.focus({ preventScroll: true });
+	};
+	refresh();
+}
+
+function filter(event) {
+	event.preventDefault();
+	go("?" + new URLSearchParams(new FormData(event.target)));
+}
+
+// keepFocusInView reserves the room of the bars that stick to the window's edges. The browser then scrolls the focus clear of them.
+function keepFocusInView() {
+	const top = $("lost").offsetHeight, bottom = $("results").offsetHeight, gap = 8;
+	Object.assign(document.documentElement.style, { scrollPaddingTop: `${top + gap}px`, scrollPaddingBottom: `${bottom + gap}px` });
+	const focused = document.activeElement, box = focused?.closest("main, header") && focused.getBoundingClientRect();
+	const overlaps = (from, to) => from < to && box.top < to && box.bottom > from;
+	if (box && (overlaps(0, top) || overlaps(innerHeight - bottom, innerHeight))) focused.scrollIntoView({ block: "nearest" });
 }
 
 const showEndOfOutput = () => $("tail")?.scrollIntoView({ block: "nearest" });
 
 async function load() {
-	const sent = token;
+	const sent = token, address = location.href;
 	const headers = { ...credentials(), "Time-Zone": Intl.DateTimeFormat().resolvedOptions().timeZone };
-	const answer = await fetch(location.href, { headers, signal: AbortSignal.timeout(20000) });
+	const answer = await fetch(address, { headers, signal: AbortSignal.timeout(20000) });
 	const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-	if (sent !== token) return; // the user has signed in or out, and another load follows
+	if (sent !== token || address !== location.href) return; // the user has signed in or out, or has gone on, and another load follows
 	if (answer.status === 401) {
 		say([...page.querySelectorAll("#notes > .note")].pop().textContent);
 		return setToken("");
@@ -149,7 +185,7 @@ const maxDone = 20;
 const noAnswer = "The node gave no valid answer, so the request may or may not have been carried out.";
 
 function showResults() {
-	const old = results.filter((result) => result.state === "done").slice(maxDone);
+	const old = results.filter((result) => ["done", "unproven"].includes(result.state)).slice(maxDone);
 	results = results.filter((result) => !old.includes(result));
 	sessionStorage.setItem(resultsKey, JSON.stringify(results));
 	const list = $("results").cloneNode();
@@ -160,7 +196,7 @@ function showResults() {
 		line.append(text);
 		add(row, "button", { textContent: "Close" }).dataset.body = subject;
 	}
-	morph($("results"), list);
+	keepingFocus(() => morph($("results"), list));
 }
 
 function report(result, state, text) {
@@ -237,7 +273,14 @@ function toggleSession() {
 	else $("sign-in").hidden = true;
 }
 
-function click({ target }) {
+function click(event) {
+	const { target } = event, link = target.closest('main a[href^="?"]');
+	if (link && !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey)) {
+		event.preventDefault();
+		let list = link.closest(".pager");
+		while (list && !list.matches("table, ul, ol, .names")) list = list.previousElementSibling;
+		go(link.href, list);
+	}
 	if (target.matches("button.action")) act({ ...target.dataset });
 	if (!target.matches("#results button")) return;
 	results.splice([...$("results").children].indexOf(target.parentNode), 1);
@@ -248,6 +291,10 @@ function start() {
 	document.addEventListener("click", click);
 	document.addEventListener("visibilitychange", () => (listen(), refresh()));
 	for (const event of ["storage", "pageshow"]) addEventListener(event, followToken);
+	addEventListener("popstate", () => go());
+	$("main").addEventListener("submit", filter);
+	const bars = new ResizeObserver(keepFocusInView);
+	for (const id of ["lost", "results"]) bars.observe($(id));
 	$("session").addEventListener("click", toggleSession);
 	$("sign-in").addEventListener("submit", signIn);
 	$("lost").textContent = $("session").disabled
