@@ -53,7 +53,7 @@ func TestEarlyRequestLeavesBeforeTheWriteOnOneProcessor(t *testing.T) {
 			}
 		}}, store)
 		const entries = 100
-		time.Sleep(2 * time.Second)
+		time.Sleep(5 * time.Second) // for the election
 		for range entries {
 			if err := leader.Apply([]byte("command"), 0).Error(); err != nil {
 				t.Fatal(err)
