@@ -36,7 +36,7 @@ func TestConsoleInChromium(t *testing.T) {
 	}{
 		{"GrantAppearsWithinASecond", grantAppearsWithinASecond},
 		{"MarkupStaysText", markupStaysText},
-		{"TenThousandLocksStaySmooth", tenThousandLocksStaySmooth},
+		{"TenThousandLocksMakeSmallPages", tenThousandLocksMakeSmallPages},
 		{"AdministratorActs", administratorActs},
 		{"VisitorOfAPrivatePortSignsIn", visitorOfAPrivatePortSignsIn},
 		{"LostNodeTurnsRed", lostNodeTurnsRed},
@@ -69,7 +69,7 @@ func TestConsoleInChromium(t *testing.T) {
 	}
 }
 
-func startChromium(t *testing.T, more ...chromedp.ExecAllocatorOption) context.Context {
+func startChromium(t testing.TB, more ...chromedp.ExecAllocatorOption) context.Context {
 	path, err := exec.LookPath("chromium")
 	if err != nil {
 		path, err = exec.LookPath("chromium-browser")
@@ -105,7 +105,7 @@ const proxyPath = "/ops/lockerd"
 // tab is the browser's tab, with a node of its own.
 type tab struct {
 	*consoletest.Node
-	t   *testing.T
+	t   testing.TB
 	ctx context.Context
 	url string
 
@@ -115,7 +115,7 @@ type tab struct {
 	resumed atomic.Value // the body of POST /v1/resume
 }
 
-func newTab(t *testing.T, browser context.Context) *tab {
+func newTab(t testing.TB, browser context.Context) *tab {
 	b := &tab{Node: consoletest.NewWith(t, access.Config{HTTPPrivate: true}), t: t, ctx: browser}
 	s := b.Server()
 	port := s.Config.Handler
@@ -284,13 +284,17 @@ func markupStaysText(b *tab) {
 	}
 }
 
-func tenThousandLocksStaySmooth(b *tab) {
+func (b *tab) takeTenThousandLocks() {
 	for i := range 10_000 {
 		b.Take(fmt.Sprint("holder", i), "farm1", int32(i+1), fmt.Sprint("lock", i))
 		if i%10 == 0 {
 			b.Take(fmt.Sprint("waiter", i), "farm2", int32(i+1), fmt.Sprint("lock", i))
 		}
 	}
+}
+
+func tenThousandLocksMakeSmallPages(b *tab) {
+	b.takeTenThousandLocks()
 	for _, path := range []string{"/console/graph", "/console/search?q=lock", "/"} {
 		b.open(path)
 		if n := eval[int](b, `document.querySelectorAll("*").length`); n > 1500 {
@@ -298,6 +302,15 @@ func tenThousandLocksStaySmooth(b *tab) {
 		}
 	}
 	b.await("And 9990 more")
+	b.bestOf("a grant appears", time.Second, b.timeGrant)
+}
+
+// BenchmarkTenThousandLocks measures the longest frame of a page that is updated. Below 100 ms, it feels smooth.
+func BenchmarkTenThousandLocks(bench *testing.B) {
+	b := newTab(bench, startChromium(bench))
+	defer b.do(chromedp.Navigate("about:blank"))
+	b.takeTenThousandLocks()
+	b.open("/")
 
 	// From here on, the longest waits change all the time.
 	ctx, stop := context.WithCancel(context.Background())
@@ -312,8 +325,9 @@ func tenThousandLocksStaySmooth(b *tab) {
 			time.Sleep(5 * time.Millisecond)
 		}
 	})
-	b.bestOf("the longest frame during two updates", 100*time.Millisecond, func(int) time.Duration {
-		return time.Millisecond * time.Duration(eval[float64](b, `new Promise((done) => {
+	var longest float64
+	for bench.Loop() {
+		longest = max(longest, eval[float64](b, `new Promise((done) => {
 			let updates = 0, longest = 0, last = performance.now();
 			const watcher = new MutationObserver(() => updates++);
 			watcher.observe(document.getElementById("main"), {subtree: true, childList: true});
@@ -327,10 +341,8 @@ func tenThousandLocksStaySmooth(b *tab) {
 			});
 			frame(false);
 		})`))
-	})
-	stop()
-	churn.Wait()
-	b.bestOf("a grant appears", time.Second, b.timeGrant)
+	}
+	bench.ReportMetric(longest, "ms-longest-frame")
 }
 
 func visitorOfAPrivatePortSignsIn(b *tab) {

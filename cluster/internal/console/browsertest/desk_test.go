@@ -116,7 +116,7 @@ func TestUserAtADeskOpensPoolsAndJobs(t *testing.T) {
 }
 
 // build is like testenv.Build, but works in the main module: this one lacks the programs' dependencies.
-func build(t *testing.T, dir string, programs ...string) {
+func build(t testing.TB, dir string, programs ...string) {
 	const script = `chmod 755 "$0"; cd ../../../..; for name; do go run -exec cp ./cmd/$name "$0/$name"; done`
 	out, err := exec.Command("sh", append([]string{"-ec", script, dir}, programs...)...).CombinedOutput()
 	if err != nil {
