@@ -157,6 +157,10 @@ func (m *Machine) grantPart(ask schema.Ask, a schema.Acquire, locks []string, w 
 }
 
 // acquirePart answers a new request for a part. For returned, see Acquire.Returned.
+//
+// A guest that takes slots waits outside the lock's queue, because the waiters there wait for its parent. An inner call
+// with --take is such a guest without a ticket. The outer shepherd already covers its processes, so it never prolongs
+// the hold.
 func (m *Machine) acquirePart(ask schema.Ask, a schema.Acquire, returned bool) schema.Result {
 	if reason := m.unfitPart(&a); reason != "" {
 		return refused(reason)

@@ -16,6 +16,10 @@ const formatStandbys = 9
 
 // StandsBy reports whether the request is a standby in the pool: it needs a whole lock whose holder has at least as many
 // slots of the pool as it takes. No idle slots are kept for a standby. There are none below format 9.
+//
+// That holder's end frees the lock and the slots together. This also lets the standby pass others of its kind in a full
+// pool when its holder fails over. It keeps its place, and counts in full again once it has no such holder, so it
+// cannot starve.
 func (m *View) StandsBy(a *schema.Acquire, pool string) bool {
 	return m.mayStandBy(a) && slices.ContainsFunc(a.Locks, func(name string) bool { return m.handsOver(m.locks.get(name), a, pool) })
 }

@@ -119,6 +119,12 @@ func (p *program) printDismissed(a api.DismissAnswer, arg, job string, silence t
 }
 
 // explainDismissal says what has stayed open, and why nothing has changed.
+//
+// dismiss exits with status 1 in these cases:
+//
+//   - No matching job has a result, and the call has no --for.
+//   - Another user's job under these locks still needs attention, and the call has no --user.
+//   - The only problem is a running job that is IN DOUBT, and the call has no --for.
 func (p *program) explainDismissal(cmd *cobra.Command, name pattern, job, hint string, a api.DismissAnswer, silence time.Duration) error {
 	if a.OtherUser != "" && !cmd.Flags().Changed("user") {
 		return fmt.Errorf("%w: a job of %s stays in trouble, because only that user, administrators, and operators who may break its lock may dismiss it", errRefused, plain(a.OtherUser))

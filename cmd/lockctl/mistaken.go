@@ -122,6 +122,12 @@ func namesHost(name, host string) bool {
 
 // checkPauseName catches a pause that would not stop what its user means. A lock that has never been used may have such
 // a name too, so the result is only a note. But the status of --wait would say that the jobs have ended, so that is refused.
+//
+// For lockctl pause, a name looks like a mistake if the cluster knows no lock with that name, and the name:
+//
+//   - belongs to a host or a job;
+//   - is a list with colons, such as a:b; or
+//   - ends with /.
 func (p *program) checkPauseName(ctx context.Context, req api.PauseRequest, wait bool) (note string, err error) {
 	note, err = p.checkPoolName(ctx, req)
 	if err != nil || note != "" || req.Scope != api.ScopeLock {

@@ -71,6 +71,9 @@ func listenForJob(setup *docker.Setup, dir *os.File) (*net.UnixListener, error) 
 
 // copyAccess opens the job's socket to the users who may use the engine's, because a job may change its
 // user, as with runuser. It fails if a directory restricts the engine's socket further.
+//
+// The socket has the group and mode of the engine's. If the engine's socket is in a private directory, only the job's
+// user can reach the job's.
 func copyAccess(engine, job string) error {
 	engine, err := filepath.EvalSymlinks(engine)
 	if err != nil {

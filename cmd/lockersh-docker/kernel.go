@@ -17,6 +17,25 @@ import (
 
 // This file keeps the deadline without the engine. It uses signals, because the cgroup's freezer belongs to the
 // engine: a late unpause would undo our freeze, and our thaw would undo a pause of the job.
+//
+// The container's processes get these signals:
+//
+//   - STOP, if the engine has not confirmed the pause 0.15 s after the deadline.
+//   - CONT, if the deadline moves on.
+//   - KILL, if the deadline of a lease passes, or if the job must end while it is past its deadline or stopped in this
+//     way.
+//   - STOP in place of that KILL, if the container has a restart policy. The engine would restart a container after any
+//     kill but its own, beside the next job. So the container stays stopped until the engine kills it.
+//
+// The relay sends them as follows:
+//
+//   - The container's processes are those in its cgroup, or below it. The relay knows that cgroup by the container's id
+//     in its name, so it needs no answer from the engine. It checks each process after it has opened a pidfd.
+//   - The relay repeats STOP every 0.05 s, and at once if it has found a new process. The stop is confirmed when two
+//     sweeps in a row find the same processes, with all their threads stopped. From then on, it looks once a second.
+//   - The relay notes the stop in its file before the first signal, so its replacement can continue or kill the
+//     processes.
+//   - CONT also continues a process that the container itself had stopped.
 
 // keepDeadline signals the processes of the job's containers, until the relay exits. Unlike tend, it never waits
 // for the engine. One goroutine serves all containers, because each sweep reads all of /proc.

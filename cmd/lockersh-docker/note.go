@@ -14,6 +14,12 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
+// Without a node, a kill of lockersh and the relay would look like the death of the host. So the relay keeps ties for
+// lockersh's request. They stay partial, so their close can strand a hold, but never free it. lockersh's own ties would
+// not do: they would also close when the shepherd takes over, and the relay's last note would then free the lock of a
+// living job. When the hold reconnects, lockersh tells the relay to begin a new round, which replaces the old ties at
+// once.
+
 const (
 	// noteTime is how long a start waits for the note. An outage of the servers must not stop the job.
 	noteTime = 2 * time.Second

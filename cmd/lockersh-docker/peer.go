@@ -28,6 +28,10 @@ func upModeOf(args []string) upMode {
 
 // checkPeer returns an error if a client would use another engine without the relay. The job's
 // DOCKER_HOST hides each context that its script chooses.
+//
+// The relay reads the context of each client from its environment, its option --config and its configuration. If it may
+// not read the client's environment, as below sg, it uses the job's. If the user has set DOCKER_HOST, Docker ignores
+// contexts, and so does the relay.
 func (r *relay) checkPeer(pid int) error {
 	if r.setup.Chosen == "" {
 		return nil

@@ -184,6 +184,10 @@ type request struct {
 
 // isTunnel reports whether the engine may take the connection over. All bytes after the head then pass
 // unread.
+//
+// The relay adds "Connection: close" to these requests, so that no start can hide behind a refused one. The connection
+// therefore closes after a detached exec, and after an attach that the engine refuses. HTTP clients connect again by
+// themselves.
 func (q *request) isTunnel() bool {
 	object, verb := parsePath(q.URL.Path)
 	return verb == "attach" || isExec(object) || q.Header.Get("Upgrade") != "" || q.ProtoMajor > 1

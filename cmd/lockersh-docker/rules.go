@@ -11,6 +11,12 @@ import (
 )
 
 // This file has the relay's decisions. They read no clock, and make no request.
+//
+// With docker run --rm, the lock lasts until the engine has removed the container. A job that is being ended may start
+// a container to clean up. That container may run for --grace too.
+//
+// lockersh says that the job is paused only after the engine or the kernel has confirmed it. A container that waits for
+// its restart is stopped instead. It is started again if the job keeps its lock.
 
 const (
 	// docker run passes its own signals on, and many programs give up their clean shutdown at a second
@@ -133,6 +139,9 @@ type lull struct {
 
 // lapses reports whether an awaited container is detached again. The signal that cuts a job short also
 // ends the job's wait, and the order of lockersh may come a little later.
+//
+// So a detached container stays part of the job for half a second after the wait, and for as long as lockersh is
+// stopped or dead.
 func (c course) lapses(l lull) bool {
 	orderIsOverdue := l.length >= orderLag && l.heard
 	return orderIsOverdue && !l.late && c == course{}

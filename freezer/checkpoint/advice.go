@@ -19,6 +19,10 @@ var tempDirs = []string{"/tmp", "/var/tmp", "/dev/shm"}
 
 // risks lists things that the job needs and that may be missing at a restart, for [Manifest.Advice].
 // The list is made during the checkpoint, and is not stored in the file.
+//
+// A checkpoint warns about open files in /tmp, /var/tmp, /dev/shm and the job's TMPDIR, unless it contains them. If it
+// goes to another kind of file system, such as NFS, it also warns about local files that the job writes. It does not
+// warn about local files that are only read, or closed ones.
 type risks struct {
 	tmpdirs []string // the values of TMPDIR in the job; see the function tmpdirs
 	local   []string // files that other hosts lack; see localFiles

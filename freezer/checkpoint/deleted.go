@@ -20,6 +20,9 @@ import (
 // An upgrade deletes the programs and libraries that a job has mapped. CRIU saves such a file as a "ghost". To
 // restore it, CRIU creates it for a moment in its old directory, with its old owner (open_remap_ghost in its
 // files-reg.c). An ordinary user can do neither in /usr/lib. So the ghost gets our user, and a directory of ours.
+//
+// If the user cannot write to the directory of the replaced file, the copy needs room in /tmp, /var/tmp, /dev/shm or
+// TMPDIR. If all of these are mounted with noexec, no restart could work, so the checkpoint fails.
 
 // ghostDirPrefix begins the name of that directory.
 const ghostDirPrefix = ".deleted-files-"

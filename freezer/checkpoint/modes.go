@@ -18,6 +18,9 @@ import (
 // A file's mode is checked only when the file is opened (open(2), O_CREAT). So a job can be writing to a file that its
 // mode protects: git does that for each object, and cp and tar for each read-only file. CRIU must open the file again,
 // and without root it may not. So the owner gets the missing rights until the restart's commit.
+//
+// If the restart is killed meanwhile, the next one accepts the wider mode. The copy of a deleted file keeps the wider
+// mode. If the owner may not read a file, a restart can check only that it has not shrunk.
 
 // ownerAccess lets a file's owner read and write it.
 const ownerAccess = unix.S_IRUSR | unix.S_IWUSR

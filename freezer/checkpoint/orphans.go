@@ -15,6 +15,10 @@ import (
 
 // An orphan is a process of the job whose parent has ended. It no longer descends from the eldest process, so
 // CRIU would leave it out. See Order.Whole.
+//
+// A checkpoint by lockersh waits 2 s for an orphan to end, and then fails and names it. For a job of lockersh, lockctl
+// checkpoint with --suspend or --kill fails too, and the job keeps running. Without these options, it either fails, or
+// names the processes that the file lacks.
 const (
 	orphanTime     = 2 * time.Second // how long a checkpoint waits for the end of the orphans
 	orphanInterval = 100 * time.Millisecond

@@ -21,6 +21,9 @@ import (
 // put a fake in its place, containing a program that CRIU would run, or a link through which root
 // would write. So a checkpoint uses the path only to create and remove the directory, and an open
 // descriptor for everything else. A restart has to use the path; Restart says when that is safe.
+//
+// A user who owns a directory in the path of a context file can remove or redirect the file, but cannot change it while
+// it is written.
 type privateDir struct {
 	dir    string   // its path
 	handle *os.File // an open descriptor of the directory

@@ -17,6 +17,21 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
+// A checkpoint contains the following files, and a restart creates them again with their owner's rights. They differ in
+// what happens if the file still exists at the restart.
+//
+//   - A JVM's counters, /tmp/hsperfdata_USER/PID, are replaced. With --no-restore-pid, the job gets a copy that jps
+//     does not see.
+//   - Named semaphores and Python's SharedMemory (/dev/shm/sem.*, /dev/shm/psm_*) get their saved contents back, if no
+//     process uses them.
+//   - Other files directly in /dev/shm that the job has mapped for writing are used as they are.
+//   - A temporary directory of mode 0700 with a socket of the job is used as it is. Its other files are not saved.
+//
+// Except for the counters, the restart fails if a link or another user's file has the name.
+//
+// If an outside process has mapped such a file too, or the files are too large, only their names are saved, with a
+// warning. Shared memory that no process of the job has mapped is not saved.
+
 // RuntimeFile is a file that is a part of the job's memory, such as a named semaphore, or a private
 // directory for the job's sockets. Runtimes make and remove such files without the user's knowledge.
 // So the context file contains them, and a restart creates them again.

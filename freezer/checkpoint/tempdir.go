@@ -16,6 +16,13 @@ import (
 )
 
 // This file has the life of a job's own TMPDIR. tempfiles.go copies its contents.
+//
+// The directory's name is random, so that no other user can take it before the job starts. The runner locks the
+// directory, which keeps systemd-tmpfiles(8) away, and tells it from one that a killed runner has left.
+//
+// A checkpoint with such a directory has format 2. A release that knows only format 1 refuses it and keeps it, and so
+// cannot continue the job without its files. If the directory was empty, and the next host cannot create its parent,
+// the job continues without it. That happens with a batch system that gives each allocation a TMPDIR of its own.
 
 // TempDir is a private TMPDIR of one job. A checkpoint contains its files (Order.Temp), and a restart creates them again at the
 // same path (Job.Temp). If its owner is killed, the user's next TempDir in the same parent directory removes it.

@@ -20,6 +20,9 @@ import (
 //   - It reads the status in proc_pid_stat(5), which shows 0 to a reader that may not trace the process. That applies to a
 //     set-user-id program. It also applies to a killed child that CRIU has restored, because CRIU makes it non-dumpable.
 //   - It restores only seven bits of an exit status, and no real-time signal (restore_one_zombie in its cr-restore.c).
+//
+// After cr_restart, an ordinary user cannot save the job until it has reaped a killed child that CRIU has restored. A
+// restored status never says that the child has dumped core.
 
 // Zombie is a child that a restart has restored with its status. The next checkpoint needs it: see Order.Zombies.
 type Zombie struct {

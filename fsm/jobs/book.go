@@ -440,6 +440,9 @@ func (k *Txn) noteResult(id schema.JobID, run *Run, once bool) {
 // with the most results lose some, so nobody can push out the results of a user who has fewer. A user keeps open
 // failures longest, above all those of named jobs, and then the jobs that have run more than once. From
 // FormatNamedFirst on, a user loses all results without a job name before any with one.
+//
+// A job's results take about 1.1 KB, and 0.4 KB more for each of up to four open failures. An open failure without a
+// job name counts as a further job.
 func (k *Txn) trim() {
 	rs, bound := k.results, share.ResultBytes(k.Memory)
 	if k.Format >= schema.FormatCalls {

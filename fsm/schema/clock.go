@@ -56,6 +56,9 @@ func (c Clock) Missed() Millis { return c.missed }
 func (c Clock) Synced() Moment { return c.synced }
 
 // Sync notes a gap if the Unix time of an entry has run ahead of the table's time.
+//
+// The list of gaps corrects every age, and costs no memory for each hold. A wall clock that jumps ahead looks like a
+// gap. It makes ages too long, but ends no hold and reorders no queue.
 func (c *Clock) Sync(now Moment) {
 	switch expected := c.synced.Unix + now.Table - c.synced.Table; {
 	case c.synced.Unix == 0 || now.Unix+setBack <= expected:

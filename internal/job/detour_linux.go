@@ -12,6 +12,7 @@ import (
 //
 // Under gVisor, setsid hangs the whole sandbox if the caller shares an orphaned group with a child. So there
 // we move to another group first. A short-lived process founds that group, because setsid refuses a group's leader.
+// That group alone would not do: gVisor then sends SIGHUP to the caller's group when a stopped job ends.
 func forkApart(fork func() (int, error)) (pid int, err error) {
 	if !procfs.IsGVisor() {
 		return fork()

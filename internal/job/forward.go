@@ -7,6 +7,9 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/jobtree"
 )
 
+// lockersh or the Go runtime uses CHLD, PIPE, PROF and URG, and Go programs cannot catch signal 34. So these signals
+// are not forwarded.
+
 // groupSignalTime bounds how long a sender needs to signal all processes of our group, even if it
 // signals them one by one.
 const groupSignalTime = 100 * time.Millisecond

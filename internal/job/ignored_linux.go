@@ -20,6 +20,10 @@ import (
 // is wrong if the parent is a shell with job control, which ignores some signals only for itself.
 // Such a shell puts each job in its own process group, so we look at the parent only if it is in
 // our group, or is a shepherd.
+//
+// So the command does not always inherit an ignored SIGTERM or SIGCHLD. "trap '' TERM; exec lockersh ..." is not
+// enough, because exec replaces the shell that ignores the signal. Nor is bash's "trap '' CHLD", because bash itself
+// still catches the signal.
 
 // shells lists the programs whose children inherit every signal that the program ignores.
 var shells = []string{"sh", "dash", "bash", "ksh", "mksh", "zsh", "ash", "yash", "busybox"}

@@ -4,6 +4,10 @@ import "bytes"
 
 // The memo is a file in memory that the wrapper and its shepherd share. A report over their socket would come too
 // late: a wrapper that continues may renew its hold before it reads the socket.
+//
+// While lockersh is stopped, the shepherd is its stand-in, and renews the hold. If the stand-in sees a write to a
+// network file system, it leaves the path in the memo. Each renewal reads the memo first, so lockersh keeps that pin
+// when it continues.
 
 // maxMemo is the largest length of a memo, in bytes.
 const maxMemo = 4096

@@ -14,6 +14,14 @@ import (
 	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
+// If the command is killed, or the job is cancelled by TERM, an attached container gets its stop signal, and KILL after
+// --grace. If the container outlasts the command, the job's other processes get TERM and KILL too. podman run passes
+// its own signals on, so a container may get TERM as well. A container with --rm is removed, also after a failover.
+//
+// Any other container is ended by podman stop, so its restart policy does not bring it back. lockersh also sets the
+// policy to no, because podman-restart.service would start the container at the next boot. Podman can do that from
+// release 5.1 on. lockersh calls podman only for containers of its own user.
+
 const (
 	// maxSpec limits the files of a container that we read, in bytes.
 	maxSpec = 4 << 20

@@ -17,6 +17,10 @@ import (
 // accepts such a write end, whereas it would refuse a read end.
 //
 // All methods accept nil, which stands for a command without a work pipe. Any process may then be work.
+//
+// An anchor cannot take the pipe's place, because a host without a node has none. The read end tells when no process
+// has the work pipe, whatever its user. Otherwise /proc tells which one has it, and a process that /proc hides counts
+// as work. A checkpoint restores the write end as another pipe, so a restored job has no work pipe.
 type WorkPipe struct {
 	reader int
 	number int    // the descriptor of the write end, in the last process that was seen with it

@@ -196,6 +196,8 @@ func moment(name, text string) (int64, error) {
 }
 
 // note adds an administrator's action to the history, after it has succeeded.
+//
+// An administrator's action is missing if the node that received the command stops before it has recorded the action.
 func (p *webPort) note(who access.Caller, n schema.Note) {
 	n.By = who.Actor()
 	p.node.Note(n)

@@ -46,6 +46,10 @@ func (d *newsPoller) joinQueue(v *subscriber) {
 // leaveQueue removes a subscriber, and may be repeated. If that was the oldest one for its lock, the next
 // one hears "soon". This needs no word from the leader, and alerts at most one waiter of each node and lock.
 // The caller has locked d.mu.
+//
+// The start of a Go program would slow each hand-over down, so a waiter starts its shepherd at this hint. The copier of
+// --log and the relay of --docker start at the same moment. The hint may be early or missing. A waiter without the hint
+// wakes when its grant arrives.
 func (d *newsPoller) leaveQueue(v *subscriber) {
 	queue, wasOldest := v.queue, v.index == 0
 	if queue == nil {

@@ -52,6 +52,8 @@ func (w *Watch) CompactSoon(trailing uint64) {
 
 // compactEarly starts a snapshot if space is tight and the log can shrink, or if the last snapshot has
 // failed. It reports whether a snapshot is under way.
+//
+// With --log-store bolt, a short log stops the growth of the file, but frees no space.
 func (w *Watch) compactEarly(free int64) bool {
 	c, tight := &w.compaction, free/2 < w.cfg.MinFree
 	retry := c.failure.Load() != nil

@@ -118,6 +118,10 @@ func (l *links) follow(m *fsm.View, nodes []schema.Node, now time.Time) {
 
 // nodesInOrders returns the nodes that open orders need: those with a part, and the requester of an
 // attached order.
+//
+// Marking a node disconnected also ends its group freezes. So a new leader gives the nodes of an open order a grace
+// period to reconnect, before it marks them. While the leader waits for a node, that node's waiters are not passed
+// over. So the waiters behind them may have to wait too, even for locks that have nothing to do with the freeze.
 func nodesInOrders(m *fsm.View) map[schema.Incarnation]bool {
 	open, _ := m.Orders()
 	need := make(map[schema.Incarnation]bool)

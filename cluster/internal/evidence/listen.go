@@ -9,6 +9,9 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// A silent or unwatched hold is marked within 15 s. Hosts without a node are marked later if the leader polls many
+// processes at pidstatds: 1 s later for every 50 processes.
+
 // sampleSize is how many holders of an origin a round looks at. Before a boot is declared over, the
 // leader looks at as many as one question can name.
 const sampleSize = 8

@@ -34,6 +34,9 @@ const (
 // index has the last results of each lock under which commands have run, sorted by name. It is only in
 // memory. It reads the history as a query does, so it needs no format of its own, and other servers fill
 // its gaps. The order in which it gets the records does not matter.
+//
+// Each server's in-memory index of the last 50 runs of each lock takes at most about 64 MiB, which is enough for
+// 250,000 names with one run each. Beyond that, it evicts the names that ran least recently.
 type index struct {
 	turn   chan struct{} // a semaphore for the next two fields
 	head   Position      // the records before it are in the index, in unread, or in gaps

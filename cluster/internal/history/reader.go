@@ -17,6 +17,9 @@ import (
 const sourceWait = 5 * time.Second
 
 // Reader answers queries from a server's table, its store, and the stores of the other servers.
+//
+// lockctl history and usage also show a gap that lies after --until. A hold is recorded when it ends, so that gap may
+// hide holds of the period. Without a leader, a server answers both commands after 5 s, with the records that it has.
 type Reader struct {
 	Store  *Store
 	Others []Source // [Store.Scan] of each

@@ -12,6 +12,16 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// An agent needs no registration and no removal, so a host may live for a single job.
+//
+// An agent that is stopped with SIGTERM leaves lockctl members at once, and a killed agent is shown as silent at once.
+// After a loss of power or network, an agent is shown as silent after 3 s, after 4 s if it or the farm was busy, or
+// after up to 18 s if it was idle.
+//
+// A silent agent leaves the list after 5 minutes, or some seconds after an agent of the same name has started on its
+// host. A server also forgets silent agents when it restarts. The locks of a host do not end when its agent leaves the
+// list.
+
 // departureKept is how long a server remembers an agent whose connection has ended. It is much
 // longer than gossip needs to drop that agent.
 const departureKept = 5 * time.Minute

@@ -44,6 +44,8 @@ const (
 	// A silent host is dialled again after DialTimeout, because the kernel repeats a lost SYN ever more
 	// slowly. A host that has accepted the connection gets GreetTimeout for TLS and for its welcome. After an
 	// outage all agents connect at once, and if they gave up on a busy server, it would never catch up.
+	//
+	// A server greets 1,024 agents at a time, and turns the others away before any cryptography.
 	DialTimeout  = 2 * time.Second
 	GreetTimeout = 10 * time.Second
 )

@@ -11,6 +11,17 @@ import (
 
 // A container may have its host's name, and it has pids of its own. So a name and a pid can mean several
 // processes. The table tells them apart, as far as they hold or wait.
+//
+// These are the rules:
+//
+//   - If a process in a container holds or awaits a lock, its host name and pid from lockctl locks mean that process.
+//     While several containers have such a process with one name and pid, it is unknown.
+//   - Otherwise the name of a host means the host's own pids. The cluster forgets a container's own name with its last
+//     lock, so a wait that begins later fails with status 68, unless the name service knows that name.
+//
+// A node in a container with its own pid namespace reports the processes that it finds in that container. All others
+// are unknown, including those that ended before the wait began. If the node has the same name as the host or as other
+// containers, it reports only processes that hold or await a lock.
 
 // unsettled is the Container of a birth that says only this: the process is in some container. A client that has a
 // birth no longer asks the host's pidstatd, which would answer for the host's pid.

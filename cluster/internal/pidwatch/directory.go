@@ -96,6 +96,10 @@ func (d *Directory) routeTo(b *boot) Source {
 }
 
 // routeByName finds the Source for a process that no node has identified yet.
+//
+// For 10 minutes after a host was forgotten or switched off, a new barrier counts every pid there as ended, unless the
+// host has a node or a lock again. This works only for a host that has had a node. Of the hosts that have left, the
+// cluster remembers the last 8,192 boots.
 func (d *Directory) routeByName(name string, pid int32) Source {
 	named := slices.DeleteFunc(slices.Clone(d.byName[keyOf(name)]), func(b *boot) bool { return !b.isCalled(name) })
 	if len(named) == 0 {

@@ -115,6 +115,9 @@ func (l *Local) meansHost(name string) bool {
 var errReused = errors.New("a later process has the pid")
 
 // find returns the process of a watch. The error is pidprobe.ErrDead if no process has the pid, or errReused.
+//
+// A barrier detects the reuse of a pid after its start, as long as the hosts' clocks run at the same rate, to within
+// two percent.
 func (l *Local) find(p transport.Watched, born birth.Birth) (pidprobe.Process, error) {
 	if born.Container != "" {
 		if !l.procs.KnowsNamespaces() || l.container {

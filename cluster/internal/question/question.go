@@ -6,6 +6,10 @@
 //
 // Lock rules belong to the node that the caller has asked. That node puts their effect into [Question.Visibility], and
 // the answer neither lists nor counts a hidden claim.
+//
+// The table has no index by prefix, user or mode, because every grant would pay for it. So these questions scan a
+// snapshot, and sort and describe only what they have found. The same holds for the count of a paused prefix, for the
+// holds that an executor finds on its own host, and for the list of hosts if rules hide locks from the caller.
 package question
 
 import (

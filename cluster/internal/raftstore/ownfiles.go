@@ -21,6 +21,9 @@ import (
 // nobody would notice a deleted, replaced or truncated file, because writes to an open file go on working.
 //
 // The stores must come from [Open]. Call CheckFiles often, from one goroutine.
+//
+// A server checks every second. If a file is missing or was replaced, also by an older copy, the check "disk" warns on
+// every node. The server goes on serving. The history's files are not checked.
 func CheckFiles(s *Stores) error { return s.files.check() }
 
 // fileCheck is the state of CheckFiles.

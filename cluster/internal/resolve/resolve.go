@@ -3,6 +3,8 @@
 // A node gives a connection a few seconds, but a dead name server delays each look-up by five. So a
 // look-up outlives the dial that has started it, and later dials use its result. Every dial still asks
 // again, so a host that has moved is found at once when the name servers work.
+//
+// A running node connects to the last known addresses of a server if a look-up fails or takes more than 0.1 s.
 package resolve
 
 import (

@@ -36,6 +36,9 @@ type Watch struct {
 // oldest cluster that the agent has seen. Gossip reports the members one by one, so the agent may hear
 // of a restored test copy before the real cluster. The agent therefore lets the time heardAfter pass
 // before it joins a successor.
+//
+// A starting agent waits 1 to 2 s. A running agent joins the successor within seconds, or within 45 s if no old server
+// had the new server's address.
 func (w *Watch) MayJoin(id string) bool {
 	if !datadir.IsSuccessor(id) {
 		return true

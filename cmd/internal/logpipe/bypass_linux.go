@@ -15,6 +15,8 @@ func addressPrefix(pipe *unix.Stat_t) string { return fmt.Sprintf("@lockersh-log
 
 // Bypass replaces a descriptor that leads to a copier with that copier's file, which has all earlier output by
 // then. Any other descriptor stays as it is, and so does one that leads to the copier of another user.
+//
+// An inner lockersh with checkpoints uses it, because a checkpoint cannot contain the pipe.
 func Bypass(fd int) {
 	var pipe unix.Stat_t
 	err := unix.Fstat(fd, &pipe)

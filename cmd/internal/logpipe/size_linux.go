@@ -11,6 +11,11 @@ import (
 
 // Node.js makes its output non-blocking, and drops at its exit what the pipe has not taken. So the pipe should be
 // large. But all pipes of a user share a limit, beyond which each new one is tiny: see pipe-user-pages-soft in pipe(7).
+//
+// The pipe holds 1 MiB. Such pipes take at most a quarter of the user's fs.pipe-user-pages-soft, which by default is
+// enough for 16 jobs on a host. Further jobs get the usual 64 KiB, and so do those of a user who is near that limit.
+//
+// A checkpoint cannot contain the pipe, so a job with checkpoints gets the file itself.
 const (
 	// largeSize is the most that an ordinary user may ask for by default.
 	largeSize = 1 << 20

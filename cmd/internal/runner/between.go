@@ -14,6 +14,13 @@ import (
 
 // A saved job has read files that another job under its lock may have changed since. The cluster remembers only a few
 // runs, so the runner that first learns of such a job writes NAME.between. A user removes that file to let the job continue.
+//
+// The cluster knows of saved jobs, and of the jobs in between, from the last runs of the lock. It keeps these runs for
+// a limited number of locks.
+//
+// At each grant, lockersh asks for these runs. Each holder renames the checkpoints to its fence, so a run of another
+// job with a higher fence has come in between. The runner notes that in NAME.between before it renames them, because
+// ten refused calls would make the cluster forget the run.
 
 // maxBetween is how much of NAME.between is read, in bytes.
 const maxBetween = 1024

@@ -15,6 +15,10 @@ import (
 
 // storedCommand returns the command by which checkpoints and endings know the job. For plain words, that is the
 // equivalent call of a shell, so that hosts of all releases continue each other's jobs.
+//
+// A checkpoint belongs to another command if any argument differs, or the working directory of lockersh does, after
+// symbolic links are resolved. The environment is not compared. A checkpoint that records no command fits every
+// command.
 func (r *runner) storedCommand() []string {
 	if !r.PlainWords {
 		return r.argv

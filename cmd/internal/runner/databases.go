@@ -13,6 +13,9 @@ import (
 const maxNamedFiles = 3
 
 // databases follows the files whose next change makes the job's checkpoint useless: see checkpoint.Fingerprint.
+//
+// lockctl why names these files from the first checkpoint on, and lockctl jobs --check does not report them as a
+// problem.
 type databases struct {
 	last []checkpoint.Fingerprint
 	told bool // the log has the warning

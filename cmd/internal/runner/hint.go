@@ -9,6 +9,9 @@ import (
 
 // hint is a SIGHUP or SIGQUIT that the command has got. These end some programs, while others only open
 // their logs again or print their threads. So such a signal cuts the command short only if it ends soon.
+//
+// Soon means within --checkpoint-wait, and before two more checkpoints have succeeded. A job that exits later has ended
+// by itself.
 type hint struct {
 	signal syscall.Signal // 0 if there was none
 	at     time.Time

@@ -10,6 +10,9 @@ import (
 // With Job.MovesOnly, the job never meets files that are newer than its memory. The marks ensure that, also against the
 // late context of a lost hold. A checkpoint after which the job runs on is only a trial, which shows whether it can be saved.
 // The runner makes none unasked, because a checkpoint interrupts the job's system calls.
+//
+// Without --checkpoint-every, a restore uses the checkpoint up durably, before the job's first step. A failed restore
+// keeps it.
 
 var errUsedUp = errors.New("the job has run after its checkpoint")
 

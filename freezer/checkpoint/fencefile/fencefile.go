@@ -124,6 +124,8 @@ const (
 
 // Hold waits until the job has unlocked its file, and then locks the file until release is called.
 // It fails if the file stays locked for 10 seconds.
+//
+// If a checkpoint is already running, the job's flock of that file waits until the job's memory is copied.
 func Hold(ctx context.Context, path string) (release func(), err error) {
 	// The path may name another kind of file. Without O_NONBLOCK, opening a FIFO would block.
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)

@@ -17,6 +17,8 @@ import (
 )
 
 // Signals that ask a program to checkpoint itself: SIGRTMIN+6 and +7 of glibc.
+//
+// DragonFly BSD's numbers for them, 33 and 34, are taken on Linux.
 const (
 	SIGCKPT     = batch.Save       // the program runs on afterwards
 	SIGCKPTEXIT = batch.SaveAndEnd // the program ends afterwards

@@ -66,6 +66,9 @@ func (p *periods) note(between schema.Millis) {
 
 // mayHaveLasted reports whether a span on the leaders' wall clocks is credible, although the table has counted only
 // a part of it. The table misses outages, and servers may be off on most of each day. A larger excess is a wrong date.
+//
+// A wrong date on the leader lengthens the period of a job, but only if it is off by less than eight days or four
+// periods. The cluster ignores a larger jump of the date.
 func mayHaveLasted(span, counted schema.Millis) bool {
 	const maxOffPerOn = 4
 	return span <= counted || span-counted <= periodMemory || (span-counted)/maxOffPerOn <= counted

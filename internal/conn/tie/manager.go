@@ -99,6 +99,9 @@ func (k *Manager) join() *Use {
 
 // Renew says that a request has lost its connection at the given time. The cause may have broken the ties too,
 // and they would not show that for a minute. So new ties replace the older ones. A nil Manager does nothing.
+//
+// The client keeps an old tie while a child has only that one. A whole tie makes its server reset those of earlier
+// rounds, because the client's own reset may not arrive.
 func (k *Manager) Renew(lost time.Time) {
 	if k == nil {
 		return

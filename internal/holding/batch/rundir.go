@@ -55,6 +55,9 @@ func IsHoldFile(path string) bool {
 
 // OpenRunDir creates RunDir if it is missing. While the result is open, systemd-tmpfiles(8) leaves the
 // directory's files alone, because it skips a locked directory.
+//
+// If another user owns the directory, or others may write to it, lockersh does not start the job, and tells the user to
+// remove the directory.
 func OpenRunDir() (*os.File, error) {
 	if os.Geteuid() != 0 {
 		return openOwnDir(RunDir())

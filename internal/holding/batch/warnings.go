@@ -9,6 +9,8 @@ import (
 // lockersh has the hold, but only [Program] knows whether checkpoints work. So Program inherits a datagram
 // socket, to which it sends a whole [Report] whenever a part of it changes. In the other direction, any datagram
 // says that the lock is lost.
+//
+// The text about a failed checkpoint reaches the hold after a second, and is cut to 512 bytes.
 const (
 	// WarningsVariable has the name of that socket in proc_pid_fd(5), because its number is not known in advance.
 	WarningsVariable = "LOCKERSH_WARNINGS"
@@ -25,6 +27,10 @@ type Report struct {
 }
 
 // Facts says what has become of a job under this hold.
+//
+// The runner tells lockersh what has happened: a restore, a checkpoint, the job's end, or no run at all. An exit status
+// cannot carry that, because the job may end with any status. lockersh notes the first two on the hold before it
+// releases the lock, so the history calls a run continued only after a real restore.
 type Facts struct {
 	Continues bool  `json:"continues,omitempty"` // the command was restored from a checkpoint
 	Repeats   bool  `json:"repeats,omitempty"`   // it had run on after that checkpoint

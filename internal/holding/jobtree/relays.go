@@ -10,6 +10,10 @@ import (
 // This file has the rule for work below sudo. No pause stops that work, and no signal reaches it once sudo
 // is killed. So a relay ([Process.Relays]) gets SIGKILL only after a signal that it passes on, and its grace.
 // In between it gets SIGALRM, at which sudo kills its command (terminate_command in sudo's src/exec.c).
+//
+// An older sudo, such as 1.8, makes root its real user, so an ordinary user cannot signal it at all.
+//
+// A daemon that no signal reaches would keep a lost lock for ever, so it keeps none.
 
 // RelayTime is the least time that a relay gets to pass its signal on.
 const RelayTime = time.Second

@@ -65,6 +65,10 @@ const noNodeTime = time.Second
 
 // lookForNode asks a server on another host for the node of this host, before the first request for the lock.
 // The first Anchor then needs no second connection to a server, whose TLS handshake would delay all waiters.
+//
+// If there is no node, and the grant comes within a second, the call opens no second connection. After a longer wait it
+// asks again, because a node may have started. It also does so after a failed attempt, because a server that is cut off
+// knows no nodes.
 func (l *Locker) lookForNode(ctx context.Context, c *conn) error {
 	if !l.opts.Anchors || l.home.name != "" || !c.leavesHost() {
 		return nil

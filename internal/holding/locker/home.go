@@ -13,6 +13,9 @@ import (
 // The servers are not sized for a connection from every job. So a client whose list begins with
 // localhost or a socket treats that node as its home. It is patient with its home, and
 // returns when the node works again.
+//
+// The home's answer may be 5 s late, instead of 250 ms. A client that has left its home returns within a minute once
+// that node works.
 
 // A client that is away checks its home after a random time between these bounds.
 const (

@@ -22,6 +22,8 @@ import (
 // the leader to the same server, over a new connection, and then to the others. The client leaves
 // its server only if another one answers clearly sooner. A waiter makes no check while its server sends
 // news in time.
+//
+// The first check begins when an answer is 250 ms late, and takes another 0.4 s.
 
 const (
 	// checkLead is how much sooner the other server must answer. After an election, all servers

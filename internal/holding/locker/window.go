@@ -8,6 +8,10 @@ import (
 
 // This file lets a burst of calls reach the cluster as fast as the cluster answers. If all calls asked at once, the
 // last answers would be later than AnswerTime. Those calls would ask again, and releases would wait behind them.
+//
+// A call that the cluster has queued no longer counts. A call also goes on after half of its timeout, or after 5 s in
+// which no call has got an answer. All calls therefore meet an outage together. Lockers that a program makes with
+// client.New share no such window.
 
 const (
 	// windowSize is how many calls may await their first answer. That is enough for 25,000 calls a second with a

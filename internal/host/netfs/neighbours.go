@@ -20,6 +20,10 @@ import (
 //   - fsync(2) uses up the error of a refused write, so the job that has lost its data would end well.
 //
 // So a wary walk opens a file only for a reason. The zero value is for a process that has not seen the grant.
+//
+// lockersh waits up to 0.5 s for each directory that is changing, as during rm -r. It looks for write errors only if
+// the mount has counted one, and leaves them in place. If the server delegates times, stat(2) does not wait for writes,
+// so the flush opens every file.
 type Neighbours struct {
 	// FailedWrites has procfs.NFSMount.FailedWrites of each mount point at the grant, or is nil.
 	FailedWrites map[string]uint64

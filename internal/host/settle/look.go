@@ -12,6 +12,13 @@ import (
 	"github.com/lockerd/lockerd/internal/rules/ctxtime"
 )
 
+// If the node can reach neither the NFS server nor the mount, it relies on the state of the kernel's NFS client:
+//
+//   - If the kernel shows an outage, the lock stays held, as in any outage.
+//   - Otherwise the lock moves when the kernel has no unanswered call to that server, or after five minutes.
+//   - Before Linux 5.14, the node cannot see these calls, so it always waits for five minutes. It also cannot tell a
+//     stopped NFS service from a firewall.
+
 const (
 	// patience is how long a server or a connection may be slow before that counts as an outage.
 	patience = 5 * time.Second

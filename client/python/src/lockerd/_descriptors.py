@@ -1,4 +1,8 @@
-"""The descriptors of this client. A daemon may close them all, and get their numbers again for files of its own."""
+"""The descriptors of this client. A daemon may close them all, and get their numbers again for files of its own.
+
+The daemon's holds survive, because the client connects again. The client remembers a socket's cookie or a file's inode,
+and compares it before each read, write, copy and close. The kernel cannot do both in one step.
+"""
 
 from __future__ import annotations
 

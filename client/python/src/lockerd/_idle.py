@@ -1,4 +1,21 @@
-"""The connections that wait for the next request: see "Idle connections of Python" in docs/design/clients.md."""
+"""The connections that wait for the next request.
+
+A TLS handshake costs more than a lock. So Python releases a lock on the hold's connection, and keeps that for the next
+request. lockerd.holders uses the same connections. The client keeps up to 16 idle connections and threads for 2 s.
+These connections count towards the user's quota. DNS answers are cached for a second.
+
+- An idle connection only replaces a new one to the same address, with the same certificate and the same user. So it
+  never changes the choice of a server.
+- The server greets again for each request. Earlier lines are dropped, and without a greeting the client soon opens a
+  new connection.
+- A connection is closed after an error, a loss, a late answer or a wait that has ended without a grant.
+- After 30 s, it serves no further request, because a node checks a certificate only at the handshake.
+- uWSGI's master keeps none, nor does a worker without threads, in which nothing would close it.
+
+A release must wake the hold's thread, which polls the connection. A pipe would cost further descriptors for each hold.
+So the releasing thread sends a line that the server answers. If that takes 0.1 s, it shuts the connection down, and the
+release takes a new one.
+"""
 
 from __future__ import annotations
 

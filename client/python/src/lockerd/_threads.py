@@ -3,6 +3,16 @@
 Imports, the C library's lookups of names, and OpenSSL all have locks of their own, and hold them without the
 interpreter's lock. A child that inherited a locked one would hang. So each such call is inside _delaying_forks.
 OpenSSL also takes a lock while a thread ends, after the thread's last line of Python.
+
+A lookup of a host or a user delays a fork by 0.1 s at most, because a slower one waits for the network. While uWSGI
+loads the application, each call waits until its threads have ended.
+
+Up to version 3.13, Python ends each thread that wakes while the interpreter shuts down. If that thread has used TLS, it
+can free its part of OpenSSL while the main thread frees all of it, and the program crashes. So the client's exit
+handler resets the ties that no request needs, and waits for the end of all idle threads. After that handler, each call
+waits for its own threads.
+
+The threads of a lock that is still held must go on, because later exit handlers and daemon threads may work under it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """The evidence that a program on a host without a node has ended: see "The end of a program" in docs/develop/protocol.md.
 
 This is the counterpart of the Go package internal/conn/tie, whose comment has the invariants.
+
+In Python, the descriptor of fileno() is the tie to just one server. Workers that keep a lock by ties also keep the
+locks that the holder takes while it still has the first.
 """
 
 from __future__ import annotations

@@ -21,6 +21,13 @@ const FailureReportTime = 1800 * time.Millisecond
 // The cluster sees the death of a call only while the call has a request. So the withdrawal of a request carries the
 // failure. If the result is not known by then, the call is away: it counts as a lost waiter until it asks again, or
 // has reported its result.
+//
+// A withdrawal over a new connection sends FAIL first. A node without a leader keeps a failure for the next leader, as
+// it keeps the withdrawal, unless it already keeps 32,768 commands. It drops the note of a lost waiter after 50
+// minutes, because the table would no longer know whether that waiter has succeeded through another node.
+//
+// With --once, a call that would have been skipped has not failed. The call's own unused grant does not count as such a
+// run.
 const (
 	awayReason = "the call has left the queue without a run: it waits for tasks, or was killed"
 	awayTime   = time.Second // how long the note, or its end, may delay the call

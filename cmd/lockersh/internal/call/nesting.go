@@ -125,6 +125,10 @@ func (s *Call) OwnHold(l *locker.Locker, pid int) nested.Hold {
 
 // reenter runs the command under an outer hold that covers the requested locks and mode. Without such
 // a hold, it takes the lock.
+//
+// An inner call with --reentrant --take gets a part. Its own --failover applies only if the outer job is a guest, or if
+// the inner call has --files. If the inner call is pinned in one of these cases, the outer lock stays held until the
+// inner call has ended.
 func (s *Call) reenter(m Mode) (code int, err error) {
 	ctx, cancel := query.WithWaitLimit(s.Request.WaitLimit)
 	defer cancel()

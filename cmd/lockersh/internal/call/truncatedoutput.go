@@ -23,6 +23,9 @@ var errEmptied = errors.New("this call is skipped, but > has emptied its output 
 
 // hasEmptiedOutput is for a call with --once that is skipped, or finds the lock busy. In "lockersh --once 10m -- dump >FILE",
 // the caller's shell has already truncated the file that another call may have written.
+//
+// A call does not fail with --log. Nor does it fail if the file is local, and the other run was on another host. The
+// answer to a skipped request names that run's owner, and lockersh then asks for the owner's host.
 func (s *Call) hasEmptiedOutput(err error) bool {
 	hasNotRun := exitcode.IsSkipped(err) || errors.As(err, new(exitcode.Busy))
 	writesOutput := s.Opt.LogPath == "" && !s.Opt.Stdio

@@ -72,6 +72,8 @@ func asTask(call func(device string) error) func(context.Context, string) error 
 }
 
 // FlushAfterExit is FlushUnder for work that is not our child. Older kernels may not tell whether a signal has ended it.
+//
+// FlushAfterExit then checks the file server once, and waits only if it finds an outage.
 func (f Set) FlushAfterExit(l *locker.Locker, exit *pidfd.Exit) func(context.Context, holder.Flush) holder.Flushed {
 	return func(ctx context.Context, a holder.Flush) holder.Flushed {
 		if writes := f.writesOf(a); !a.Killed && writes.KeepLock() {

@@ -72,6 +72,8 @@ type Refresher struct {
 
 // Refresh makes this host's view current for the new hold l, which is nil under the hold of an outer job. It
 // returns a path of --files that may be on a network file system, or "". After a failure, the work must not begin.
+//
+// The refresh of --files makes up to eight calls at a time. lockersh says so if it takes long.
 func (s Refresher) Refresh(ctx context.Context, l *locker.Locker, signals <-chan os.Signal) (shared string, f *keep.Failure) {
 	if !MayHaveFileServer() && len(s.Files.Paths)+len(s.Files.Streams) == 0 {
 		return "", nil

@@ -14,6 +14,11 @@ import (
 )
 
 // This file decides whether an outer hold covers a request of --reentrant, and with which locks and slots.
+//
+// Node's reentrant calls take turns under the innermost call that uses the same hold, so a nested call never waits for
+// its own caller. If the inner work outlasts the outer work, Node warns once. A further call inside the inner work then
+// queues, but fails with "deadlock" if the outer work has thrown an error. If the outer work ends before the inner call
+// is granted, the inner call takes a hold of its own.
 
 // Mixed is the mode in [Variable] of a hold with amounts by name. Only the cluster knows its parts.
 const Mixed = "mixed"

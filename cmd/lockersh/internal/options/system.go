@@ -4,6 +4,14 @@ import "fmt"
 
 // checkSystem returns an error if an option cannot work correctly on an operating system. goos is a
 // value of runtime.GOOS. hasPID means that the command line has --for.
+//
+// These are the reasons for its refusals on macOS and FreeBSD:
+//
+//   - --checkpoint and --checkpointable need CRIU, which runs only on Linux.
+//   - --lease with a command and --failover need a helper that enforces them, which runs only on Linux.
+//   - --for without --hold needs a node that detects the end of the process.
+//   - --wait-all, --kill-rest, --exec, and --hold with a command must find all descendants of a command, which macOS
+//     cannot do.
 func checkSystem(goos string, r *raw, hasPID bool) error {
 	if goos == "linux" || r.stdio && len(r.files) == 0 { // --stdio has no command to control
 		return nil

@@ -19,6 +19,20 @@ import (
 
 // This file lets a waiter free the lock of a killed job on its own host, as after the restart of a pod. The waiter first
 // syncs that job's NFS writes. Without a node, such a hold would wait for a person.
+//
+// On a host without a node, a waiting lockersh syncs the writes of a killed job with --files, and ends its hold, if all
+// of the following are true:
+//
+//   - The servers have seen the job's end, and their --hangup-grace has passed.
+//   - The waiter has the same user as the killed job, and runs on the same host, in any container.
+//   - The process of the hold, such as the caller of --stdio, has ended too. The waiter can check this only in its own
+//     pid namespace.
+//   - The waiter sees all mounts that the killed job has named, with the same device numbers.
+//   - On NFS, the file server has answered the waiter for two minutes without interruption. The waits for several
+//     killed jobs run at the same time.
+//
+// The table records the moment at which a whole tie has closed and the grace has passed, and the waiter repeats it
+// after its sync. The holder's return removes the record, so a sync from before the return ends nothing.
 
 // syncAgainAfter follows a failed attempt. A mount may have been missing or stale only for a while.
 const syncAgainAfter = time.Minute

@@ -12,6 +12,9 @@ import (
 )
 
 // This file reports the changes of a long wait for --verbose, such as a new holder or a better place in the queue.
+//
+// lockersh --verbose adds a line when the holders or the waiter's place have changed, at most once a minute. Beyond
+// place 600 it looks less often, but at least every ten minutes.
 
 const (
 	// progressEvery is the least time between two reports of --verbose about one wait.

@@ -17,6 +17,17 @@ import (
 )
 
 // This file finds out how the process of --exec or --stdio has ended, and tells the cluster if its children still keep the lock.
+//
+// A hold that is kept by the processes of an ended command does not get the standing cut-short in these cases:
+//
+//   - The command has ended normally, and --wait-all waits for the remaining processes.
+//   - The command has succeeded and left a container, and the job has --no-wait-all, or its engine does not answer.
+//   - The command of a job with checkpoints has ended normally, and its runner waits for the remaining processes. With
+//     --checkpoint, the hold gets a warning instead.
+//   - A child keeps the hold of --stdio or a library through its descriptors, or the job uses --exec with --wait-all or
+//     --no-wait-all, and the kernel is older than Linux 6.15. lockctl expect still fails for such a service.
+//   - The job is one of those in the previous case, and its program catches the signal and exits normally.
+//   - The job uses --exec or --stdio on a host without a node, and no lockersh process has survived the kill.
 
 // cutShortPause comes before each try of noteCutShort. Most jobs end right after their process, and need no note.
 const cutShortPause = 2 * time.Second

@@ -20,6 +20,9 @@ import (
 // The subshell cannot simply become the holder: in out=$(lockersh --for $$ 2>&1), it ends at once.
 // So the hold still ends with the main shell, and the name of its owner records which subshell took
 // it. The hold belongs to that subshell, and passes to the parent shell when the subshell ends.
+//
+// A subshell that asks for the lock of its parent shell gets the parent's hold if the parent does nothing but wait for
+// this subshell.
 
 // lineage is the process of --for, followed by its subshells down to the one that called lockersh.
 type lineage []pidprobe.Process

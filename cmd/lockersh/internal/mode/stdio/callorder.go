@@ -18,6 +18,8 @@ import (
 // This file keeps the calls of a Node program in their order. A call that follows others for the same lock is "behind".
 // It asks the cluster after the line turnLine, which the client sends when the earlier calls are queued or answered.
 // If the call before it is in the same helper, it need not wait that long: package lineup then keeps the two in order.
+//
+// Readers ask together while no other call is on its way, since none of them excludes another.
 
 const (
 	turnLine = "turn"

@@ -55,6 +55,10 @@ func (d *anchorWorkers) knowsNoNode() bool { return int64(locker.Clock()) < d.no
 // A helperAnchor is the anchor of a call in a helper. No child of Java or Node has the helper's input, so the node
 // sees all the work by itself. The anchor only lets the last status reach the cluster before
 // the next grant. So only a job with a name needs one.
+//
+// If the program ends, the anchor keeps the lock until the helper has reported the last status. Otherwise a waiting
+// call with --once-retry could repeat a run that has succeeded. The last status of a job without a name may reach the
+// history just after the next grant.
 type helperAnchor struct {
 	work.Anchor
 	workers *anchorWorkers

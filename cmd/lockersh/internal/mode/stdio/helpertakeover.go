@@ -25,6 +25,10 @@ import (
 //
 // The cluster may have granted a request of which the caller has heard nothing. So the id of each request follows from what
 // the caller knows: it is a prefix that the helper has announced, and the number of the call.
+//
+// The client starts the new helper at once, and not at the release. On a host without a node, the closed ties would
+// otherwise free the lock of a program that still runs. If the new helper dies too, or refuses an adoption, the client
+// tries again until one has taken the call over. Nothing else would release that hold while the program lives.
 
 // maxPrefixes bounds the prefixes that a helper announces. At any time, only two are in use: the key of its ties, and a
 // random one for requests without ties.

@@ -16,6 +16,10 @@ import (
 
 // insideVariable lists the holds that the caller of --stdio has itself, and inside which it makes this call.
 // Each word is the field "hold" of an event "granted": see nested.TokenOf.
+//
+// The clients for Java and Node only tell lockersh which holds enclose a call. lockersh decides whether one covers the
+// call or is in its way, so the clients need not understand modes or slots. A call has at most eight outer holds. The
+// client chooses the holds of the requested lock first, and then the latest ones.
 const insideVariable = "LOCKER_INSIDE"
 
 // watchEnclosing tells the caller if its request cannot be granted before an enclosing hold has ended. Only
