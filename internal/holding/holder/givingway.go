@@ -5,9 +5,9 @@ import "time"
 // This file has the rules for a job that is saved to give way. A drain may let the job run on if that fails, and
 // only the cluster knows whether this one does. So the first try for a drain ends no job.
 //
-// After a failure, lockersh asks the lock table whether the hold may stay. The table withdraws the notice of a drain,
-// unless the job is preemptible and one of the drains lacks --keep-unsaved. Otherwise lockersh tries once more, and
-// then ends the job. Without an answer, the job runs on.
+// After a failure, lockersh asks the lock table whether the hold may stay. The table withdraws the notice of a drain.
+// If the hold must also end for another cause, such as an urgent waiter, lockersh tries once more, and then ends the
+// job. Without an answer, the job runs on.
 
 // stayInterval is the pause before [AskToStay] is repeated. Without an answer, the job runs on.
 const stayInterval = time.Second
