@@ -24,10 +24,6 @@ type departures struct {
 
 // moveJobs asks the jobs of a drained host to give way, and names those that lose work. With wait, it also
 // names those that stay, waits for the end of all, and tells what has become of the saved ones.
-//
-// Another job may get the lock of a saved job in between. lockctl drain --move --wait fails for that only if it is
-// still waiting for the saved job when that one is refused. If no other host waits for the saved job, the drain says
-// so, but does not fail.
 func (p *program) moveJobs(ctx context.Context, drain api.Pause, wait bool) error {
 	d := &departures{program: p, asked: time.Now()}
 	t, err := ask(ctx, p, with((*admin.Client).VacateWith, api.VacateRequest{Scope: drain.Scope, Name: drain.Name, KeepUnsaved: true}))
