@@ -11,7 +11,7 @@ func TestOnceEndsWithZeroOnlyIfItsOwnWorkIsDone(t *testing.T) {
 	t.Parallel()
 	script := shtest.StartNode(t)
 	const tools = `once() { lockersh --lock $A --once 1h "$@"; echo "status $?"; }
-		echo 'echo ran; touch began; until [ -s end ]; do sleep 0.05; done; exit $(cat end)' >export; echo 'echo ran' >backup
+		echo 'echo ran; touch began; until [ -s end ] || [ ! -e export ]; do sleep 0.05; done; exit $(cat end)' >export; echo 'echo ran' >backup
 		start() { once -- sh export >first 2>&1 & await test -e began; }
 		queue() { once --verbose -- sh $1 >second 2>said & await test -s said; }
 		finish() { echo $1 >end; wait; }
