@@ -132,7 +132,10 @@ func TestGuideDrainsAHostAndMovesItsLongJob(t *testing.T) {
 	}
 	d.typeIn(promptedBelow(t, batchPage, "Move a job to another host")[:3]...)
 	d.expect(0, "", startAsAnn("w1", "report", `lockersh --lock report -- sh -c 'until grep -q "on w2" sim.log; do sleep 0.1; done'`))
-	d.typeIn(promptedBelow(t, hostsPage, "Drain a host")...)
+	drain := promptedBelow(t, hostsPage, "Drain a host")
+	d.typeIn(drain[0]) // it lists the two jobs
+	d.typeIn(promptedBelow(t, batchPage, "Move all jobs of a host")...)
+	d.typeIn(drain[1:]...)
 	d.expectAllSteps("w2")
 	d.expect(0, "^status 0\n$", "cat /run/ann/report.log")
 	d.expect(0, "", asAnn("w1", "lockersh --lock report --try true"))
