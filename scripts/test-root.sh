@@ -52,6 +52,7 @@ stub() {
 check_manual() {
 	diff -r docs "$root/usr/share/doc/lockerd/docs" || fail "the manual is not complete"
 	cmp README.md "$root/usr/share/doc/lockerd/README.md"
+	cmp UPGRADING.md "$root/usr/share/doc/lockerd/UPGRADING.md"
 	for file in prometheus-alerts.yml grafana-dashboard.json; do
 		cmp "deploy/$file" "$root/usr/share/lockerd/$file"
 	done

@@ -169,13 +169,13 @@ func TestGuideUpgradesTheLastReleaseAndRollsItBack(t *testing.T) {
 	// tar also reads an archive that is not compressed, which saves time.
 	d.env = append(d.env, "OLD="+old)
 	d.expect(0, "", `cd /run/hosts
-		tar -cf lockerd-1.0.0-linux-amd64.tar.gz -C "$OLD" --transform 's,^,lockerd/bin/,' lockerd
-		tar -cf lockerd-1.0.1-linux-amd64.tar.gz -C "$PROGRAMS" --transform 's,^,lockerd/bin/,' lockerd
-		sha256sum lockerd-1.0.1-* >SHA256SUMS`)
+		tar -cf lockerd-OLD-linux-amd64.tar.gz -C "$OLD" --transform 's,^,lockerd/bin/,' lockerd
+		tar -cf lockerd-NEW-linux-amd64.tar.gz -C "$PROGRAMS" --transform 's,^,lockerd/bin/,' lockerd
+		sha256sum lockerd-NEW-* >SHA256SUMS`)
 	nodes := []string{"w1", "lock3", "lock2", "lock1"}
 	for _, host := range nodes {
 		d.expect(0, "", onHost(host, `ln /run/hosts/lockerd-* /run/hosts/SHA256SUMS .; mount -t tmpfs -o mode=755 none /usr/local
-			tar -C /usr/local --strip-components=1 -xf lockerd-1.0.0-*; chmod -R a+rX /usr/local`))
+			tar -C /usr/local --strip-components=1 -xf lockerd-OLD-*; chmod -R a+rX /usr/local`))
 	}
 	d.env = append(d.env, "PATH=/usr/local/bin:/run/bin:"+os.Getenv("PATH"))
 	jobRuns := d.startSite()

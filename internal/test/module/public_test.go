@@ -43,21 +43,21 @@ func TestOnlyPublicPackagesPromiseTheirNames(t *testing.T) {
 func TestAPIDiffAcceptsOnlyTheAnnouncedChange(t *testing.T) {
 	const change = "client: Try: changed from func() to func(int)"
 	for _, c := range []struct {
-		name, changelog, report string
-		passes                  bool
+		name, steps, report string
+		passes              bool
 	}{
 		{"no change", "", "", true},
 		{"an addition", "", "Compatible changes:\n- client: Try: added", true},
-		{"the exact change", "### Upgrade\n- Pass 0: `client: Try: changed\n  from func() to func(int)`.", "Incompatible changes:\n- " + change, true},
-		{"below a group's heading", "### Upgrade\n#### Go programs\n- `" + change + "`", "Incompatible changes:\n- " + change, true},
-		{"only the name", "### Upgrade\n- `Try` gives up.", "Incompatible changes:\n- " + change, false},
-		{"another change", "### Upgrade\n- `client: Try: changed from func() to func(bool)`", "Incompatible changes:\n- " + change, false},
-		{"another package", "### Upgrade\n- `freezer: Try: removed`", "Incompatible changes:\n- client: Try: removed", false},
-		{"another section", "### Upgrade\n### Clients\n- `" + change + "`", "Incompatible changes:\n- " + change, false},
+		{"the exact change", "## Upgrade from format 16\n- Pass 0: `client: Try: changed\n  from func() to func(int)`.", "Incompatible changes:\n- " + change, true},
+		{"below a group's heading", "## Upgrade from format 16\n### Go programs\n- `" + change + "`", "Incompatible changes:\n- " + change, true},
+		{"only the name", "## Upgrade from format 16\n- `Try` gives up.", "Incompatible changes:\n- " + change, false},
+		{"another change", "## Upgrade from format 16\n- `client: Try: changed from func() to func(bool)`", "Incompatible changes:\n- " + change, false},
+		{"another package", "## Upgrade from format 16\n- `freezer: Try: removed`", "Incompatible changes:\n- client: Try: removed", false},
+		{"another section", "## Upgrade from format 16\n## Which steps apply\n- `" + change + "`", "Incompatible changes:\n- " + change, false},
 		{"an unknown heading", "", "Other changes:\n- " + change, false},
 	} {
-		awk := exec.Command("awk", "-f", "scripts/apidiff.awk", t.TempDir()+"/changelog", "-")
-		err := os.WriteFile(awk.Args[3], []byte(c.changelog), 0o600)
+		awk := exec.Command("awk", "-f", "scripts/apidiff.awk", t.TempDir()+"/steps", "-")
+		err := os.WriteFile(awk.Args[3], []byte(c.steps), 0o600)
 		if err != nil {
 			t.Fatal(err)
 		}

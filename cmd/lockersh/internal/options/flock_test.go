@@ -103,7 +103,7 @@ func TestReleasedAbbreviationsKeepTheirMeaning(t *testing.T) {
 		checkpoint-trust checkpointable checkpoint-wait wait-all exec for release fence-fd dhost port path connect-tries
 		connect-delay locklist json verbose debug help version`)
 	check := func(args ...string) {
-		if args[0] == "-e" { // flock's -e: see the changelog
+		if args[0] == "-e" { // flock's -e: see UPGRADING.md
 			return
 		}
 		var got, want raw
