@@ -32,11 +32,14 @@ func (ps *Set) SetLeading(leads bool) {
 	}
 }
 
-// NoteFence notes the table's last fence at the start of a term. Push keeps it up to date.
-func (ps *Set) NoteFence(f schema.Fence) {
+// BeginTerm notes the table's last fence at the start of this server's term. Push adds the grants, while lasts reports that term.
+//
+// Raft may apply the next leader's entries before it tells this one that it is deposed. If a mark had their fences, the agent
+// would name this server as their source, and the next leader would take them for grants that its table has lost.
+func (ps *Set) BeginTerm(last schema.Fence, lasts func() bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ps.fence = max(ps.fence, f)
+	ps.fence, ps.termLasts = max(ps.fence, last), lasts
 }
 
 // SkipTo notes that a snapshot has replaced the entries up to index.

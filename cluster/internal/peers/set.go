@@ -62,9 +62,11 @@ type Set struct {
 	silences      int                              // how often Peer.silent has changed
 	closed        bool
 
-	leads bool         // events and marks are sent: see SetLeading
-	index uint64       // the last log entry whose events are in the marks of the peers
-	fence schema.Fence // the highest that was granted, for the marks
+	leads bool   // events and marks are sent: see SetLeading
+	index uint64 // the last log entry whose events are in the marks of the peers
+
+	fence     schema.Fence // for the marks: see BeginTerm
+	termLasts func() bool  // nil before this server's first term
 
 	rush rush
 }
@@ -210,7 +212,7 @@ func (ps *Set) Push(index uint64, events []schema.Event) {
 	defer ps.mu.Unlock()
 	ps.index = index
 	for i := range events {
-		if events[i].Kind == schema.EventGranted {
+		if events[i].Kind == schema.EventGranted && ps.termLasts != nil && ps.termLasts() {
 			ps.fence = max(ps.fence, events[i].Fence)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lockerd/lockerd/cluster/internal/nodetest"
 	"github.com/lockerd/lockerd/cluster/internal/peerwire"
+	"github.com/lockerd/lockerd/fsm/schema"
 )
 
 func TestSetFollowsARestartedNodeAndThenForgetsIt(t *testing.T) {
@@ -34,4 +35,18 @@ func TestSetFollowsARestartedNodeAndThenForgetsIt(t *testing.T) {
 			t.Errorf("the set still has %d records", n)
 		}
 	})
+}
+
+func TestDeposedLeaderPassesOnNoFenceOfItsSuccessor(t *testing.T) {
+	set, deposed := NewSet(), false
+	grant := func(f schema.Fence) { set.Push(uint64(f), []schema.Event{{Kind: schema.EventGranted, Fence: f}}) }
+	grant(4) // as a follower
+	set.BeginTerm(4, func() bool { return !deposed })
+	set.SetLeading(true)
+	grant(5)
+	deposed = true
+	grant(6)
+	if set.fence != 5 {
+		t.Errorf("the marks have the fence %d, want 5", set.fence)
+	}
 }
