@@ -38,7 +38,7 @@ class RunFailed(Error):
 
 
 class Skipped(Error):
-    """With once: another run has done the work. With timeout=0, that run may still be going on."""
+    """With once: another run has done the work. While that run goes on, a call with timeout=0 raises Busy instead."""
 
 
 class Stale(Error):
