@@ -33,6 +33,7 @@ var (
 	ErrSuspended = locker.ErrSuspended
 
 	// ErrPaused wraps ErrBusy, and has its text. Nobody holds the lock, but its grants are stopped, as by lockctl pause or drain.
+	// An error of Lock then says who has stopped them, and why. That question takes up to 1 s more.
 	ErrPaused = locker.ErrPaused
 
 	// ErrRefused is returned when the server refuses a request. The error's text gives the

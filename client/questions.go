@@ -50,6 +50,8 @@ type Health struct {
 // The answer is linearizable: it was true at some moment during the call. A listed holder may have died or be
 // cut off, because a hold lasts until the cluster knows its end. Like a request with [Try], Holders waits
 // only 5 s for a server.
+//
+// The lock rules for the action list apply to the call.
 func (c *Client) Holders(ctx context.Context, name string) ([]HoldInfo, error) {
 	o, err := c.terms(name, []Option{Try()})
 	if err != nil {

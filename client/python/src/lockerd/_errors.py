@@ -12,7 +12,10 @@ class Error(Exception):
 
 
 class Busy(Error, TimeoutError):
-    """The lock was not granted within the timeout."""
+    """The lock was not granted within the timeout.
+
+    If its grants are stopped, as by lockctl pause, the text says by whom and why. That question takes up to 1 s more.
+    """
 
 
 class Cancelled(Error):
