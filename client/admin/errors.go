@@ -23,7 +23,7 @@ var (
 	ErrRefused = errors.New("refused")
 
 	// ErrNoAnswer means that no usable answer came from the node or from its cluster. The request may
-	// have taken effect, unless the error also wraps [ErrNotSent].
+	// have taken effect, unless the error also wraps [ErrNotSent]. The client does not retry it.
 	ErrNoAnswer = errors.New("no answer")
 
 	// ErrNotSent means that no node has received the request, so it is safe to send it again.

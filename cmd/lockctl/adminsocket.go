@@ -43,6 +43,7 @@ type demotion struct {
 
 // findAdminSocket calls chooseAdminSocket, and warns root if the command may miss something without that socket.
 // A host without a node never has one, so that alone is no reason for a warning.
+// It warns if list rules may hide locks from root, or if this host's node has not answered in time.
 func (p *program) findAdminSocket(cmd *cobra.Command, in scope) {
 	p.chooseAdminSocket(cmd.Context(), in)
 	d := &p.demotion

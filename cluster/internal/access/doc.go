@@ -17,6 +17,9 @@
 //   - The visitors of a proxy on this host get no rights from its address or user id.
 //   - Unless Config.Break is "any", a name that is only stated ends no hold whose user was proven. A holder
 //     shows by the id of its request that the hold is its own: see [Control.MayActAsOwner].
+//     Nor can such a name overwrite the output or the warnings of a proven user's run, dismiss the job's failures, or
+//     report that its process, containers or writes have ended. It can name containers and writes of the job,
+//     because that only keeps the lock longer.
 //   - A token file gives rights only while the table lists it as valid. Afterwards, its bearer can only keep and
 //     release the holds whose ids it knows: see [Control.CheckAccess]. Doubt never counts as a revocation.
 package access

@@ -26,7 +26,8 @@ func ToBreak(locks ...string) Right { return Right{verb: "break", locks: locks} 
 // leaves each lock available on other hosts.
 func ToDrain() Right { return Right{verb: "drain or resume a host"} }
 
-// ToPause is the right to begin, await and end a pause. A prefix needs the right for every name that it covers.
+// ToPause is the right to begin, await and end a pause. A prefix needs the right for every name that it covers,
+// even if no such lock is in use.
 func ToPause(scope schema.Scope, name string) Right {
 	if scope == schema.ScopeHost {
 		return ToDrain()
@@ -35,6 +36,7 @@ func ToPause(scope schema.Scope, name string) Right {
 }
 
 // ToForget is the right to forget a host whose holds and waiters have these locks.
+// Without the right to one of them, nothing is forgotten.
 func ToForget(locks ...string) Right { return Right{verb: "forget a host that uses", locks: locks} }
 
 // ToForgetAny is the right to forget hosts that the caller has not named, whatever locks they have.

@@ -23,6 +23,11 @@ func (c Caller) isRoot() bool { return c.IsProven() && (c.is("root") || c.login 
 const howToProve = "prove your name: ask the node of your own host, or use a token, or a certificate from your site's CA"
 
 // Stating returns c with the login name from a request, which may be empty. It counts only if the name is not fixed.
+//
+// Without a fixed name, the node sees these names:
+//   - $USER, for a client that has a key, and takes, breaks or cancels;
+//   - the login name, for another command of lockctl with a key;
+//   - the name from the owner in the request, for a client without a key.
 func (c Caller) Stating(login string) Caller {
 	if !c.hasFixedName() {
 		c.login = login
@@ -32,6 +37,13 @@ func (c Caller) Stating(login string) Caller {
 
 // UserFor returns the user of a hold that the caller takes for an owner: the proven one, or else the stated
 // login name. The owner's text counts only for a client that states nothing else.
+//
+// The user is the first of these that exists:
+//  1. The proven user of the request.
+//  2. The login name that the client states. That name comes from getent passwd, and from $USER only if the uid has no entry.
+//  3. The name that the client presents with its key.
+//  4. The part USER of an owner of the form HOST_PID_USER, such as ann in w1_4711_ann.
+//  5. The whole owner.
 func (c Caller) UserFor(owner string) string {
 	switch {
 	case c.login != "":

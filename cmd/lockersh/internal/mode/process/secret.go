@@ -25,6 +25,8 @@ const keySize = 32
 var keyPlaces = []string{"/run/lock", "/dev/shm"}
 
 // secretOf returns this user's secret for the holds of a process. It is zero if the user can keep no key.
+// The key is made once, in the first of keyPlaces that allows it, or else in the home directory from getent passwd.
+// If the key file is removed, the script's next --for at its own node gives the hold a new secret.
 func secretOf(p pidprobe.Process) [16]byte {
 	key := keyIn(keyPlaces...)
 	if key == nil { // the home comes last, because its file server may hang
