@@ -23,6 +23,7 @@ type bearerAddresses struct {
 }
 
 // addressesFor returns the given servers, or else the configured ones that another host can use, with their HTTP ports.
+// If the given servers have other names, and all configured HTTP addresses have one port, the bearer gets that port under these names.
 func addressesFor(given string, config clientconfig.Config) (a bearerAddresses, err error) {
 	a.servers = slices.DeleteFunc(slices.Clone(config.Servers), isOnlyLocal)
 	if given != "" {
