@@ -25,7 +25,7 @@ export function acquire(name: string, settings?: Settings): Promise<Handle>;
  */
 /**
  * @typedef {object} Settings
- * @property {readonly string[]} [options] Options of lockersh, such as ["--timeout", "10m"].
+ * @property {readonly string[]} [options] Options of lockersh, such as ["--timeout", "10m"]. "--timeout", "0" means no limit, and "--try" means no wait.
  * @property {AbortSignal} [signal] It ends the wait, and is passed on to the work.
  */
 /**
@@ -65,7 +65,7 @@ export type Hold = {
 };
 export type Settings = {
     /**
-     * Options of lockersh, such as ["--timeout", "10m"].
+     * Options of lockersh, such as ["--timeout", "10m"]. "--timeout", "0" means no limit, and "--try" means no wait.
      */
     options?: readonly string[] | undefined;
     /**
