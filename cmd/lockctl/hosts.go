@@ -229,7 +229,7 @@ func lateWrites(holds []api.Hold) (lines []string) {
 		if w := explain.Facts(h).Writes; w.KeepLock() {
 			lines = append(lines, fmt.Sprintf("%s: if %s returns, its pending writes to %s can damage the next holder's files: make sure that it is switched off; "+
 				"if it is a container, %s",
-				names(h.Locks), plain(h.Host), plain(cmp.Or(w.Path, fact.UnknownPath)), explain.SyncStep))
+				names(h.Locks), explain.HostOf(h), plain(cmp.Or(w.Path, fact.UnknownPath)), explain.SyncStep))
 		}
 	}
 	return lines

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -51,5 +52,5 @@ func stillHeld(holds []Hold) error {
 		others = fmt.Sprintf(" (%d holds stay in all: see lockctl locks)", len(holds))
 	}
 	return fmt.Errorf("%s stays held, because nothing shows that the job with fence %d on %s has ended within its notice%s: end it there, or add --now, and the next job may then run beside it",
-		transport.ExcerptList(h.Locks), h.Survivor, transport.Excerpt(h.Host), others)
+		transport.ExcerptList(h.Locks), h.Survivor, cmp.Or(transport.Excerpt(h.Host), "its host"), others)
 }

@@ -184,7 +184,7 @@ func stillHeld(h api.Hold) outcome {
 	case h.Stranded: // the table refuses a plain break in this case and in the next
 		return outcomeOf(stuck, "%s: %s.", held, withButtons(explain.Doubt(h), true))
 	case h.Suspended != nil && h.Suspended.Ending:
-		return outcomeOf(stuck, "%s, because its saved job may still run on %s: press Break again later.", held, explain.Name(h.Host))
+		return outcomeOf(stuck, "%s, because its saved job may still run on %s: press Break again later.", held, explain.HostOf(h))
 	default:
 		return outcomeOf(untouched, "%s, and the hold is not broken: press its button again.", held)
 	}
@@ -202,5 +202,5 @@ func stillHeld(h api.Hold) outcome {
 	case h.PID == 0:
 		return outcomeOf(stuck, "%s: end its job, or press Break now.", held)
 	}
-	return outcomeOf(stuck, "%s: end pid %d on %s, or press Break now.", held, h.PID, explain.Name(h.Host))
+	return outcomeOf(stuck, "%s: end pid %d on %s, or press Break now.", held, h.PID, explain.HostOf(h))
 }

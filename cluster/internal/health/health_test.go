@@ -145,7 +145,7 @@ func TestEachTroubleIsFoundAndExplained(t *testing.T) {
 		{"drain", api.Warning, "gets no locks: w1 / to let it work, run lockctl resume --node w1;", func(f *Facts) { f.Table.InheritedDrains = []string{"w1"} }},
 		{"pause", api.Notice, "lockctl pauses", func(f *Facts) { f.Table.Pauses = make(schema.Pauses, 1) }},
 		{"silent-host", api.Warning, "lockctl forget 'n 7'", func(f *Facts) { f.Hosts = []api.Host{{Name: "n 7", State: api.HostSilent, Holds: 2}} }},
-		{"silent-host", api.Warning, "start its node; its locks come free by themselves", func(f *Facts) { f.Hosts = []api.Host{{State: api.HostSilent, Holds: 2, SelfFreeing: 2}} }},
+		{"silent-host", api.Warning, " / its locks come free by themselves", func(f *Facts) { f.Hosts = []api.Host{{State: api.HostSilent, Holds: 2, SelfFreeing: 2}} }},
 		{"silent-host", api.Notice, "past their failover time: n7", func(f *Facts) { f.Hosts = []api.Host{{Name: "n7", State: api.HostSilent, Holds: 2, Overdue: 2}} }},
 		{"vouched", api.Notice, "jobs on n7 are stopped", holdThatIs(schema.StandingStopped, false)},
 		{"vouched", api.Warning, "(holds: 1)", holdThatIs(schema.StandingStopped, true)},
@@ -216,4 +216,20 @@ func TestMeanForgetsAfterTwoMinutes(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 	})
+}
+
+func TestOnlyAHostThatHadANodeIsAdvisedToStartIt(t *testing.T) {
+	f := healthy()
+	f.Holds.Backdrop.Hosts = schema.Hosts{
+		{Origin: schema.Origin{Host: "pod"}},
+		{Origin: schema.Origin{Host: "w1"}, Node: true},
+		{Origin: schema.Origin{Host: "w2"}, Node: true, Alias: "w2.example"},
+	}
+	for name, hadNode := range map[string]bool{"pod": false, "w1": true, "w2.example": true} {
+		f.Hosts = []api.Host{{Name: name, State: api.HostSilent, Holds: 1}}
+		advice := f.Problems()[0].Do
+		if strings.Contains(advice, "start its node") != hadNode || !strings.Contains(advice, "lockctl forget "+name) {
+			t.Errorf("%s: got %q", name, advice)
+		}
+	}
 }

@@ -1,11 +1,13 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lockerd/lockerd/cluster/api"
 	"github.com/lockerd/lockerd/fsm/schema"
 	"github.com/lockerd/lockerd/internal/settings/explain"
+	"github.com/lockerd/lockerd/transport"
 )
 
 func forgetAll() explain.Advice {
@@ -29,7 +31,7 @@ func (f *Facts) checkHosts(p *findings) {
 			if h.Note != "" {
 				note = "; " + h.Note
 			}
-			p.advise(api.Warning, "silent-host", explain.Advise("start its node; %s%s", f.syncFirst(h), explain.HostAdvice(h)),
+			p.advise(api.Warning, "silent-host", explain.Advise("%s%s%s", f.startNode(h), f.syncFirst(h), explain.HostAdvice(h)),
 				"%s (holds: %d)%s", explain.Silence(h.Name, h.Heard), h.Holds, note)
 			fallthrough
 		default:
@@ -50,6 +52,17 @@ func (f *Facts) checkHosts(p *findings) {
 		p.advise(api.Notice, "unwatched", explain.Advise("run an agent there, or use lockersh --failover; if a host is gone, an operator or administrator can %s", forget),
 			"locks stay held if their jobs are killed on %s (unwatched holds: %d)", listed(slices.Compact(unwatched)), holds)
 	}
+}
+
+// startNode returns the advice to start the node of a silent host, or "" if the cluster knows of no node there.
+func (f *Facts) startNode(host api.Host) string {
+	isItsNode := func(r *schema.Host) bool {
+		return r.Node && transport.ToUTF8(cmp.Or(r.Alias, r.Host)) == host.Name
+	}
+	if !slices.ContainsFunc(f.Holds.Backdrop.Hosts, isItsNode) {
+		return ""
+	}
+	return "start its node; "
 }
 
 // syncFirst returns the step that a killed container with pending writes needs, or "". Such a container looks like a

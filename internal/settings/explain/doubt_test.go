@@ -1,10 +1,12 @@
 package explain
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/fact"
 )
 
 func TestSilentGuestDoesNotPromiseAFreeLock(t *testing.T) {
@@ -74,5 +76,27 @@ func TestAdviceFreesTheLockOfACutShortJobWithAContainer(t *testing.T) {
 	h := api.Hold{Host: "c1", Lock: "db", Fence: 7, Standing: api.StandingCutShort, KeptBy: "container a", Outside: true}
 	if got := Doubt(h).String(); !strings.HasSuffix(got, "lockctl break --now --fence 7 db") {
 		t.Errorf("got %q, want a forced break", got)
+	}
+}
+
+// No record of a host belongs to such a hold, so it has no api.Doubt.
+func TestAdviceForAHoldWithoutAHostHasNoGap(t *testing.T) {
+	for _, h := range []api.Hold{
+		{Standing: api.StandingStopped},
+		{Standing: api.StandingCutShort},
+		{Standing: api.StandingCutShort, Outside: true},
+		{Standing: api.StandingUnconfirmed},
+		{Stranded: true, KeptBy: "container a"},
+		{KeptFor: api.KeptForChild},
+		{KeptFor: string(fact.KeptWrites)},
+		{Ending: &api.Ending{Cause: "broken", By: "ann", Late: true}},
+		{Pinned: true},
+	} {
+		h.Lock, h.Fence, h.Owner = "db", 7, "ann"
+		for _, text := range []string{Doubt(h).String(), Wait(h), whyOf(h)} {
+			if regexp.MustCompile(`\bon [ ,;]|lockctl forget '`).MatchString(text) {
+				t.Errorf("got %q", text)
+			}
+		}
 	}
 }

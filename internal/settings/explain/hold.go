@@ -32,10 +32,11 @@ func States(h api.Hold) (list []State) {
 	case h.KeptBy != "":
 		add("kept", "its command has ended, but the lock is kept by %s", Name(h.KeptBy))
 	}
+	doubts := doubtStates(h)
 	switch {
 	case h.Stranded:
 	case h.Pinned:
-		add("pinned", "%s", pinAdvice(h))
+		add("pinned", "%s", pinAdvice(h, doubts))
 	case h.Vouched:
 		add("vouched", "only its node vouches for the hold: its job is stopped, or paused because it cannot reach the cluster, as with a refused key")
 	case h.Overdue && h.Under != 0:
@@ -46,21 +47,7 @@ func States(h api.Hold) (list []State) {
 		fate, _ := ifSilent(h)
 		add("", "%s", fate)
 	}
-	switch {
-	case h.ReturnIn > 0:
-		add("disconnected", "%s", Doubt(h))
-	case h.Stranded:
-		add("stranded", "%s", Doubt(h))
-	case h.Doubt != nil:
-		add(Name(h.Doubt.State), "%s", Doubt(h))
-	case h.Standing == api.StandingUnconfirmed, h.Standing == api.StandingCutShort:
-		add(h.Standing, "%s", Doubt(h))
-	case h.Standing == api.StandingUnproven:
-		add("", "%s", Doubt(h))
-	}
-	if h.Unsure != "" {
-		add("unsure", "%s", unsure(h))
-	}
+	list = append(list, doubts...)
 	if h.Continues {
 		add("", "its job was restored from a checkpoint")
 	}
@@ -89,6 +76,27 @@ func States(h api.Hold) (list []State) {
 		add("preemptible", "it gives way to a priority above %d, but may first work for another %s", h.Priority, Duration(h.PreemptIn))
 	case h.Preemptible:
 		add("preemptible", "it gives way to a priority above %d, if that makes enough room", h.Priority)
+	}
+	return list
+}
+
+// doubtStates returns the states that say why a hold may have outlived its job, and what to do.
+func doubtStates(h api.Hold) (list []State) {
+	add := func(word string, text Advice) { list = append(list, State{word, text}) }
+	switch {
+	case h.ReturnIn > 0:
+		add("disconnected", Doubt(h))
+	case h.Stranded:
+		add("stranded", Doubt(h))
+	case h.Doubt != nil:
+		add(Name(h.Doubt.State), Doubt(h))
+	case h.Standing == api.StandingUnconfirmed, h.Standing == api.StandingCutShort:
+		add(h.Standing, Doubt(h))
+	case h.Standing == api.StandingUnproven:
+		add("", Doubt(h))
+	}
+	if h.Unsure != "" {
+		add("unsure", unsure(h))
 	}
 	return list
 }

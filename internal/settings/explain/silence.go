@@ -2,6 +2,7 @@ package explain
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
@@ -57,14 +58,20 @@ func pinCause(kind fact.Pin, by string) (reason, option string) {
 	return "its job has a process that cannot be paused", "if sudo has started that process, put sudo in front of lockersh; otherwise " + byLease
 }
 
-// pinAdvice adds the ways to end a pinned hold to ifSilent.
-func pinAdvice(h api.Hold) Advice {
+// pinAdvice adds the ways to end a pinned hold to ifSilent. It leaves out the commands that the hold's other states give.
+func pinAdvice(h api.Hold, others []State) Advice {
+	isGiven := func(a Advice) bool {
+		return slices.ContainsFunc(others, func(s State) bool { return strings.Contains(s.Text.String(), a.String()) })
+	}
 	fate, option := ifSilent(h)
-	text, switchOff := fate+"; "+option+"; if the host fails, ", Advise("switch it off and have an operator or administrator %s", runForget(h.Host))
+	text, switchOff := fate+"; "+option+"; if the host fails, ", Plain("switch it off")
+	if h.Host != "" && !isGiven(runForget(h.Host)) {
+		switchOff = Advise("%s and have an operator or administrator %s", switchOff, runForget(h.Host))
+	}
 	if h.RebootFrees {
 		return Advise("%sreboot it, or %s", text, switchOff)
 	}
-	if AwaitsWrites(h) { // a sync by hand would hang too, or return too early
+	if AwaitsWrites(h) || isGiven(freeAdvice(h)) { // while a file server keeps the hold, a sync by hand would hang too, or return too early
 		return Advise("%s%s", text, switchOff)
 	}
 	return Advise("%s%s; %s", text, switchOff, killedAdvice(h))

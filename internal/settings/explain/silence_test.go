@@ -60,3 +60,32 @@ func TestAdviceGivesTheSafeWayFirstAndThePriceOfOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestWhyGivesEachStepForAHoldOnNFSOnce(t *testing.T) {
+	silent, unwatched := &api.Doubt{State: api.HostSilent}, &api.Doubt{State: api.HostUnwatched}
+	for name, h := range map[string]api.Hold{
+		"running":               {},
+		"silent":                {Doubt: silent, NeedsPerson: true},
+		"silent, with its node": {Doubt: silent, NeedsPerson: true, RebootFrees: true},
+		"unwatched":             {Doubt: unwatched},
+		"unconfirmed":           {Standing: api.StandingUnconfirmed, NeedsPerson: true},
+	} {
+		h.Lock, h.Fence, h.Host, h.Failover = "db", 7, "w1", 1000
+		h.Pinned, h.PinnedBy, h.PinKind, h.Writes = true, WritesTo("/nfs"), "writes", &api.Writes{Kind: "seen"}
+		got := whyOf(h)
+		steps := []string{"switch it off", "lockctl forget w1", SyncStep, "lockctl break --now --fence 7 db"}
+		if h.RebootFrees {
+			steps = []string{"reboot it", "switch it off", "lockctl forget w1"}
+		}
+		for _, step := range steps {
+			if n := strings.Count(got, step); n != 1 {
+				t.Errorf("%s: got %q %d times in\n%s", name, step, n, got)
+			}
+		}
+	}
+}
+
+func whyOf(h api.Hold) string {
+	why := api.Why{Lock: h.Lock, Holds: 1, Holders: []api.Holder{{Hold: h}}}
+	return strings.Join(LinesWithFates(why, func(string) bool { return false }), "\n")
+}

@@ -109,7 +109,7 @@ func leftWorkAdvice(h *api.Hold) string {
 func stuckText(h *api.Hold) string {
 	if isLeftWork(*h) {
 		return fmt.Sprintf("%s is held by %s, whose command on %s has ended, but the lock is kept by %s; end that work, %s",
-			explain.Name(h.Lock), explain.Name(h.Owner), explain.Name(h.Host), explain.Name(h.KeptBy), leftWorkAdvice(h))
+			explain.Name(h.Lock), explain.Name(h.Owner), explain.HostOf(*h), explain.Name(h.KeptBy), leftWorkAdvice(h))
 	}
 	return fmt.Sprintf("%s is held by %s, but %s", explain.Name(h.Lock), explain.Name(h.Owner), explain.Doubt(*h))
 }
