@@ -3,6 +3,9 @@ package simulation
 import (
 	"cmp"
 	"fmt"
+	"go/parser"
+	"go/token"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -16,14 +19,29 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
-// An excuse is a sentence of the manual that makes an exception from a promise. It has the conditions and the times of
+// An excuse is a sentence that makes an exception from a promise. It has the conditions and the times of
 // that sentence, and an entry in nearCases. Everything here needs f.mu.
 type excuse struct {
-	page, words string
-	applies     func(*fateJob, *holdFate) bool
+	// source has the words. It is a page below docs/, such as "guides/pools.md". If excusesByHarm allows that, it may
+	// be a Go file with the words in a comment, such as "../../fsm/round.go".
+	source, words string
+	applies       func(*fateJob, *holdFate) bool
 }
 
-func (e excuse) String() string { return fmt.Sprintf("%s: %q", e.page, e.words) }
+func (e excuse) String() string { return fmt.Sprintf("%s: %q", e.source, e.words) }
+
+func (e excuse) quotesManual() bool { return strings.HasSuffix(e.source, ".md") }
+
+// A harm is the worst outcome that an excuse lets pass.
+type harm string
+
+// Users must be able to read of the first three harms, so their excuses quote the manual.
+const (
+	harmOverlap   harm = "an overlap"
+	harmLoss      harm = "a loss"
+	harmStuckLock harm = "a stuck lock"
+	harmMinor     harm = "less" // such as a wait, a refusal, or another status; its excuses may quote a comment
+)
 
 // A charge has what the judge is about to hold against a job. Each list of excuses reads its own field.
 type charge struct {
@@ -324,11 +342,24 @@ var stayExcuses = []excuse{
 	}},
 }
 
-func allExcuses() []excuse {
-	all := slices.Concat(overlapExcuses, writeExcuses, lossExcuses, endingExcuses, daemonExcuses, stayExcuses,
-		cancelExcuses, orphanExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses, capExcuses, repeatExcuses, newestExcuses, delayExcuses, engineExcuses, survivorExcuses,
-		unseenHoldExcuses, unseenEndExcuses, alarmExcuses)
-	slices.SortFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
+// excusesByHarm has every list of excuses. An excuse that is in several lists must meet the rule of each.
+func excusesByHarm() map[harm][]excuse {
+	return map[harm][]excuse{
+		harmOverlap:   slices.Concat(overlapExcuses, writeExcuses, daemonExcuses, survivorExcuses),
+		harmLoss:      slices.Concat(lossExcuses, endingExcuses),
+		harmStuckLock: slices.Concat(stayExcuses, engineExcuses, unseenHoldExcuses),
+		harmMinor: slices.Concat(cancelExcuses, orphanExcuses, refusalExcuses, passExcuses, waitExcuses, statusExcuses, resultExcuses,
+			capExcuses, repeatExcuses, newestExcuses, delayExcuses, unseenEndExcuses, alarmExcuses),
+	}
+}
+
+// allExcuses returns each excuse once, as its first list has it.
+func allExcuses() (all []excuse) {
+	byHarm := excusesByHarm()
+	for _, h := range slices.Sorted(maps.Keys(byHarm)) {
+		all = append(all, byHarm[h]...)
+	}
+	slices.SortStableFunc(all, func(a, b excuse) int { return cmp.Compare(a.String(), b.String()) })
 	return slices.CompactFunc(all, func(a, b excuse) bool { return a.words == b.words })
 }
 
@@ -496,14 +527,60 @@ func (j *fateJob) hasLostParent() bool {
 	return hasEnded || hasReleased || !p.hold().lost.IsZero() || p.hasLostParent()
 }
 
+// readSource returns the text of a page, or the comments of a Go file, with one blank between the words.
+func (e excuse) readSource() (string, error) {
+	if e.quotesManual() {
+		page, err := os.ReadFile("../../docs/" + e.source)
+		return strings.Join(strings.Fields(string(page)), " "), err
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), e.source, nil, parser.ParseComments)
+	if err != nil {
+		return "", err
+	}
+	var words []string
+	for _, comment := range file.Comments {
+		words = append(words, strings.Fields(comment.Text())...)
+	}
+	return strings.Join(words, " "), nil
+}
+
+// checkQuote fails unless the excuse's words stand in a source that suits the harm.
+func (e excuse) checkQuote(h harm) error {
+	if h != harmMinor && !e.quotesManual() {
+		return fmt.Errorf("%v excuses %s, so it must quote the manual", e, h)
+	}
+	text, err := e.readSource()
+	if err != nil {
+		return err
+	}
+	if !strings.Contains(text, e.words) {
+		return fmt.Errorf("%s no longer has the words %q; change or delete that excuse", e.source, e.words)
+	}
+	return nil
+}
+
 func TestExcusesOfFatesAreInTheManual(t *testing.T) {
-	for _, e := range allExcuses() {
-		text, err := os.ReadFile("../../docs/" + e.page)
-		if err != nil {
-			t.Fatal(err)
+	for h, list := range excusesByHarm() {
+		for _, e := range list {
+			err := e.checkQuote(h)
+			if err != nil {
+				t.Error(err)
+			}
 		}
-		if !strings.Contains(strings.Join(strings.Fields(string(text)), " "), e.words) {
-			t.Errorf("the manual no longer has %v; change or delete that excuse", e)
+	}
+	t.Run("only a minor excuse may quote a comment", testPlantedQuotes)
+}
+
+func testPlantedQuotes(t *testing.T) {
+	comment := excuse{source: "doc.go", words: "It consists of tests. Its names may change"}
+	for h := range excusesByHarm() {
+		err := comment.checkQuote(h)
+		if (err == nil) != (h == harmMinor) {
+			t.Errorf("harm %q: got error %v", h, err)
 		}
+	}
+	code := excuse{source: "doc.go", words: "package simulation"}
+	if code.checkQuote(harmMinor) == nil {
+		t.Error("an excuse may quote code")
 	}
 }

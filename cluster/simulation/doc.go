@@ -7,7 +7,8 @@
 // the authentication of clients are models.
 //
 // The judge is the checker of a run. A story is a reproducer, which the search has shrunk to a few jobs and faults.
-// An excuse is an exception to a promise, and quotes the sentence of the manual that documents it.
+// An excuse is an exception to a promise, and quotes the sentence that documents it. For an overlap, a loss or a stuck
+// lock, that sentence must be in the manual. Other excuses may quote a comment in the code.
 //
 //	search_test.go             the seeds, the goals that they must reach, and the summary
 //	search_commands_test.go    the commands of the table that are goals, and the others
@@ -28,7 +29,7 @@
 //	check_results_test.go      what they must say of the ends of jobs
 //	check_calls_test.go        what must follow a sync, a power switch, a checkpoint or a look that fails
 //	check_access_test.go       what the nodes must let a holder do, and must refuse a stranger
-//	check_excuses_test.go      the exceptions that the manual makes
+//	check_excuses_test.go      the exceptions from these promises
 //	check_contact_test.go      the network, and when each job was out of contact
 //	check_room_test.go         whether a lock has room for a request
 //	check_stops_test.go        when hosts were drained, slots stopped and pools capped
