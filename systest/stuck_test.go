@@ -14,6 +14,7 @@ import (
 
 // TestGuideFreesStuckLocks gets the locks of docs/guides/stuck.md stuck in the cluster of lockctl init.
 // It then types the page's examples as root on a server, with the real fences and the real name of the dead host.
+// The commands of the page's table free the other locks.
 func TestGuideFreesStuckLocks(t *testing.T) {
 	testenv.NeedRoot(t, "creating hosts needs root")
 	t.Parallel()
@@ -42,7 +43,15 @@ func TestGuideFreesStuckLocks(t *testing.T) {
 		actual = append(actual, fence, row.FindStringSubmatch(server.run("lockctl locks " + lock).output())[1])
 	}
 	onThisCluster := strings.NewReplacer(actual...)
-	for _, e := range examplesOf(t, "../docs/guides/stuck.md") {
+	rowsOfTable := []example{
+		{"lockctl why report", "its command has ended, but the lock is kept by sleep"},
+		{"lockctl break --fence 42 report", "^Broken: report, held by "},
+		{"lockctl break --fence 43 upload", "^lockctl: upload stays held, because nothing shows that the job with fence 43 on .* has ended within its notice"},
+		{"lockctl break --now --fence 43 upload", "^Broken: upload, held by "},
+		{"lockctl why deploy", `has paused the lock deploy \(migration\)`},
+		{"lockctl resume deploy", "^Resumed"},
+	}
+	for _, e := range append(examplesOf(t, "../docs/guides/stuck.md"), rowsOfTable...) {
 		command, output := onThisCluster.Replace(e.command), onThisCluster.Replace(e.output)
 		if strings.HasPrefix(command, "lockctl why") { // it changes nothing, and a state takes time to show
 			server.until(pace, command, output)

@@ -266,7 +266,7 @@ var waitExcuses = []excuse{
 	{"guides/pools.md", "The cap keeps room for each user's first waiter", func(j *fateJob, _ *holdFate) bool {
 		return j.mayLeaveRoom(j.charge.holds) && !j.fits(j.loadsWithKeptRoom(j.charge.holds))
 	}},
-	{guarantees, "a small request waits behind an earlier large one", func(j *fateJob, _ *holdFate) bool {
+	{"guides/pools.md", "a small request waits behind an earlier large one", func(j *fateJob, _ *holdFate) bool {
 		return j.waitsInLine(j.charge.holds)
 	}},
 	{"reference/kernels.md", "If they are missing at the grant, lockersh gives the lock back", func(j *fateJob, _ *holdFate) bool {

@@ -7,6 +7,26 @@
 //
 // An agent lets the leader render the parts that show the table: see [Delegator].
 //
+// # Limits
+//
+// The pages list at most the following:
+//
+//   - the first page: 15 waits, 20 nodes and 10 holds;
+//   - the locks: 50 holds and 50 waiters;
+//   - the pools: 20 pools, with links to further ones;
+//   - a lock's timeline: 10,000 records and 64 slots;
+//   - the hosts: 200 hosts;
+//   - the graph of waits: 30 locks, each with 4 holders and 4 waiters.
+//
+// Lists show 48 characters of a name, and leave out the middle of a longer one.
+//
+// The console lists a table of any size. The page of a lock reads only that lock. The other lists of locks scan a snapshot,
+// which delays no grant. The graph and the list of jobs go through all waiters. With a large table, these pages are
+// updated about once a second.
+//
+// A node sends live updates to 64 pages that are visible in browsers. Further pages, and all pages that an agent serves,
+// are updated every 5 s. Without JavaScript, a page reloads every 15 s.
+//
 // # Invariants
 //
 //   - The console changes nothing. Its buttons call the HTTP API, which checks the token itself.

@@ -13,7 +13,7 @@ import (
 // A plain pool grants in FIFO order, so each later request that is granted first counts towards a waiter's
 // starvation. A fair pool defers a request while its user has an equal share of the slots, and rightly
 // lets other users pass. The functions here find out how long the pool may defer a waiter, and count only
-// the grants that overtake it afterwards. docs/reference/guarantees.md has the rules, under "Order in a pool with fair shares".
+// the grants that overtake it afterwards. docs/design/lock-table.md has the rules, under "No job starves in a pool".
 
 // userOf returns USER for an owner of the form HOST_PID_USER. Any other owner is a user of its own.
 func userOf(owner string) string { return owner[strings.LastIndexByte(owner, '_')+1:] }
