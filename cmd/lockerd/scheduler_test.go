@@ -1,6 +1,8 @@
 package main
 
 import (
+	"runtime"
+	"sync"
 	"testing"
 	"time"
 )
@@ -25,9 +27,29 @@ func TestServerHasAllProcessorsOnlyWhileItNeedsThem(t *testing.T) {
 		{1, 0, smallHeap, false},
 	} {
 		for range step.periods {
-			if got := need.needsAll(loadPeriod*step.share/100, step.live); got != step.all {
+			if got := need.needsAll(loadPeriod*step.share/100, 0, step.live); got != step.all {
 				t.Fatalf("step %d, %+v: got %v", i, step, got)
 			}
 		}
+	}
+}
+
+// On a busy host, the server gets little CPU time however long its goroutines wait.
+func TestBacklogOfGoroutinesTakesAllProcessors(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	latencies := newLatencies()
+	before := latencies.countHigh()
+	var backlog sync.WaitGroup
+	for range 400 { // the runtime notes one wait in eight
+		backlog.Go(func() {
+			for began := time.Now(); time.Since(began) < highLatency/100; {
+				continue
+			}
+		})
+	}
+	backlog.Wait()
+	var need processorNeed
+	if !need.needsAll(0, latencies.countHigh()-before, 0) {
+		t.Error("the server stays on one processor")
 	}
 }
