@@ -235,6 +235,15 @@ func (r *Replica) View(f func(*fsm.View)) {
 	f(&r.machine.View)
 }
 
+// TryView is like View, but never waits. It skips f if the table is changing, or a change is waiting for a reader.
+func (r *Replica) TryView(f func(*fsm.View)) {
+	isFree := r.mu.TryRLock()
+	if isFree {
+		defer r.mu.RUnlock()
+		f(&r.machine.View)
+	}
+}
+
 // Exclusive is like View, but f may take a snapshot.
 func (r *Replica) Exclusive(f func(*fsm.View)) {
 	r.mu.Lock()
