@@ -13,6 +13,7 @@ import (
 const napTime = 5 * time.Millisecond
 
 // napMargin is the least time that a napping hold has for its work after a loss, and until a loss by its own clock.
+// It also bounds the age of its grant.
 const napMargin = 100 * napTime
 
 // naps lets all holds that begin within napTime share a timer. The zero value is ready for use.
@@ -33,13 +34,15 @@ func (n *naps) join() context.Context {
 	return n.present
 }
 
-// mayNap reports whether nothing about a new grant is urgent. With Options.Dial, the holder may be a test in
-// virtual time, which expects the news of a loss before any time passes.
-func (h *hold) mayNap(now time.Duration) bool {
+// mayNap reports whether nothing about a new grant is urgent. After a long wait, this process may have been stopped,
+// and the news of a loss may be waiting right behind the grant. With Options.Dial, the holder may be a test in
+// virtual time, which expects such news before any time passes.
+func (h *hold) mayNap(asked, now time.Duration) bool {
 	o := &h.l.opts
 	_, left := h.left(now)
 	hasTime := min(left, o.Notice) >= napMargin
-	return hasTime && h.proto == 2 && !h.hasLost() && o.Hooks.Renewed == nil && o.Dial == nil
+	isFresh := now-asked < napMargin
+	return hasTime && isFresh && h.proto == 2 && !h.hasLost() && o.Hooks.Renewed == nil && o.Dial == nil
 }
 
 // GoIfLasting runs watch in a goroutine as soon as the current hold can report a loss. If the hold is released
