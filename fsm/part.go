@@ -9,6 +9,18 @@ import (
 	"github.com/lockerd/lockerd/fsm/schema"
 )
 
+// Parts are granted in queue order, and --try, --timeout and --priority apply. A deadlock of nested calls that leads through
+// parts is reported too, but not always at once.
+//
+// A guest with --take and --guests gets a new ticket, which cannot end or extend the reservation. The guests of the new
+// ticket have only the part's slots, and end when the part ends.
+//
+// An ordinary request under a ticket is a step, and gets a part. A grant stop of the lock stops the steps. Guests with
+// --take that ask after a waiting step stay behind it.
+//
+// A step inside a step gets another of the ticket's locks, if it names one. To use the outer step's lock, it needs
+// --reentrant.
+
 // formatParts is the first format in which parts fail over, and may have tickets of their own.
 // Below it, the end of a part visits the first waiter of each parent in the table.
 const formatParts = 8

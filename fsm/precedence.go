@@ -36,6 +36,13 @@ func (s savedWork) after(r *schema.Run) savedWork {
 
 // hasPrecedence reports whether the waiters of a job go first. A running job is judged as if it crashed now,
 // because a failover ends its hold and grants the lock in one step.
+//
+// A job has no precedence in these cases:
+//
+//   - It has no checkpoint yet.
+//   - It has no --checkpoint-every, and is running. It has precedence only from a save until the restore.
+//   - It has --preemptible, and so has agreed that other jobs go first.
+//   - It keeps crashing, which usually means three failed runs in a row.
 func (m *Machine) hasPrecedence(l *lock, job schema.Series) bool {
 	var work savedWork
 	for _, r := range m.Runs(l.name) {

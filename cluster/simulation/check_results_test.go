@@ -421,7 +421,7 @@ var unseenEndExcuses = []excuse{
 		endsItself := h.cause == schema.CauseOwner || h.cause == schema.CauseProcessGone || h.hasHarmlessCause()
 		return j.needsNoStatus() && j.library && !hasToldStatus && endsItself
 	}},
-	{lockctlPage, "A death counts as an unknown result if the cluster does not learn how the process has ended", func(j *fateJob, h *holdFate) bool {
+	{"../../fsm/jobs/book.go", "A death counts as an unknown result if the cluster does not learn how the process has ended", func(j *fateJob, h *holdFate) bool {
 		end := earlier(j.vanished, h.ended)
 		reportsEnd := j.has("exec") || j.has("stdio")
 		if !reportsEnd || !h.hasEndedWithProcess() {
@@ -434,10 +434,10 @@ var unseenEndExcuses = []excuse{
 		lacksNode := !hasNode(j) || j.wrapper.unfound || nodeWasAway || nodeAwaitedLeader
 		return j.needsNoStatus() && isMute && lacksNode
 	}},
-	{lockctlPage, "A signal ends the wait of a job that has given way with `--checkpoint`", func(j *fateJob, _ *holdFate) bool {
+	{"../../fsm/jobs/calls.go", "A signal ends the wait of a job that has given way with `--checkpoint`", func(j *fateJob, _ *holdFate) bool {
 		return j.noRun && j.cutShort // the model lacks the earlier run, which has left the checkpoint and stays open
 	}},
-	{lockctlPage, "So does the spare's return", func(j *fateJob, _ *holdFate) bool {
+	{"../../fsm/jobs/calls.go", "So does the spare's return", func(j *fateJob, _ *holdFate) bool {
 		isReturn := func(r *fateJob) bool {
 			isLater := !r.isOlderCallThan(j) && r.closedAt().After(j.vanished)
 			return r.isSpare() && r.host == j.host && isLater
@@ -505,7 +505,7 @@ var alarmExcuses = []excuse{
 	{lockctlPage, "unknown. The check fails until a success or a dismissal", func(j *fateJob, h *holdFate) bool {
 		return j.jobName() != "" && !j.reportsStatus() && h.job != nil && !h.succeeded
 	}},
-	{lockctlPage, "The failure is open until the waiter asks again", func(j *fateJob, _ *holdFate) bool {
+	{"../../fsm/jobs/calls.go", "The failure is open until the waiter asks again", func(j *fateJob, _ *holdFate) bool {
 		return j.began.IsZero() && j.task.unreachable.affects(j.task.asked, j.vanished)
 	}},
 }

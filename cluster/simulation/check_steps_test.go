@@ -41,7 +41,7 @@ func (h *holdFate) wasCutShort() bool {
 
 // orphanExcuses let the table cancel a waiter that no operator has chosen.
 var orphanExcuses = []excuse{
-	{lockctlPage, "The steps are cancelled, except those that wait for one of the job's own locks", func(j *fateJob, _ *holdFate) bool {
+	{"../../fsm/jobs/calls.go", "The steps are cancelled, except those that wait for one of the job's own locks", func(j *fateJob, _ *holdFate) bool {
 		h := j.enclosingHold()
 		return h.wasCutShort() && !overlap(j.locks(), h.Locks)
 	}},
@@ -65,7 +65,7 @@ func (f *fates) judgeOrphans(m *fsm.Machine, events []schema.Event) {
 }
 
 // isKilledStep leaves the result of a step to its job.
-var isKilledStep = excuse{lockctlPage, "The step has not failed, because the job's status decides", func(j *fateJob, _ *holdFate) bool {
+var isKilledStep = excuse{"../../fsm/jobs/calls.go", "The step has not failed, because the job's status decides", func(j *fateJob, _ *holdFate) bool {
 	h := j.enclosingHold()
 	jobRan := h.job != nil && !h.endedOrNow().Before(j.vanished)
 	return j.began.IsZero() && j.cutShort && jobRan

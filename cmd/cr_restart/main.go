@@ -104,6 +104,9 @@ func restart(o *options) int {
 }
 
 // passedOn are the signals that cr_restart passes on to the job.
+//
+// By default, SIGINT and SIGQUIT reach the job directly from the terminal. cr_restart forwards these two only with
+// --restore-pgid or --restore-sid.
 var passedOn = []os.Signal{
 	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
 }

@@ -18,6 +18,9 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
+// The commands that freeze, thaw, checkpoint and restart use this host's admin socket by default. They fail if that socket
+// and the configured addresses belong to different clusters. The user must then choose one cluster with --addr or --admin.
+
 // isRoot is a variable for the tests.
 var isRoot = os.Geteuid() == 0
 

@@ -17,6 +17,10 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
+// An order without a command needs only the nodes that it freezes. Suppose that lockctl asks the server s1 to freeze db1,
+// and s1 is killed while lockctl waits for the freeze. lockctl then fails, but the order goes on. The error names the order,
+// or refers to lockctl orders if lockctl has not got its number yet.
+
 // errOrderMayExist warns of an order that lockctl cannot end, because it lacks the order's number.
 var errOrderMayExist = errors.New("the order may exist, and then lasts until its timeout: see lockctl orders")
 

@@ -18,6 +18,11 @@ import (
 // maxDismissed is the number of names that dismiss prints.
 const maxDismissed = 20
 
+// The option --for silences a job for at most 366 days. For example, after "lockctl dismiss db --for 2d", a failure of
+// tomorrow shows only when the two days are over, and only if it is still open then. The period of a schedule counts from
+// the end of the silence.
+//
+// After --retired, the jobs become neither OVERDUE nor LATE. A new run ends that.
 func (p *program) dismissCommand() *cobra.Command {
 	var req api.DismissRequest
 	var silence string

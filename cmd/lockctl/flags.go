@@ -13,6 +13,9 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/getopt"
 )
 
+// Numbers are decimal, even with leading zeros: 010 is ten. An option with an empty value is an error, except for --by and
+// --reason. In locks and watch, an empty --lock selects all locks.
+
 const (
 	// defaultFreeze is the timeout of a freeze without --timeout, or with --timeout 0.
 	defaultFreeze = time.Minute

@@ -97,6 +97,7 @@ func onHost(t api.Locks, host string) api.Locks {
 	return t
 }
 
+// If several boots have the same host name, lockctl forget without --boot takes the silent ones.
 func (p *program) forgetCommand() *cobra.Command {
 	var req api.ForgetRequest
 	var silentFor string

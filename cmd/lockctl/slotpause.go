@@ -14,6 +14,8 @@ import (
 )
 
 // withSlots narrows a request to the slots of the options --slot, if there are any.
+//
+// One command takes up to 4,096 numbers, in up to 512 bytes.
 func withSlots(req api.PauseRequest, options []string) (api.PauseRequest, error) {
 	switch {
 	case len(options) == 0:

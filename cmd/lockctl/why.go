@@ -41,6 +41,8 @@ func knownOr(complaint string, q question[api.Why]) question[api.Why] {
 
 func isKnown(why api.Why) bool { return why.Holds+why.Queue+len(why.Runs) > 0 || why.Slots > 0 }
 
+// In lockctl why, the line "your place" covers all waiters whose owner name ends with _$USER. For root, only the waiters of
+// this host count.
 func (p *program) whyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "why LOCK",
@@ -62,6 +64,9 @@ const maxParts = 32
 
 // whyOfParts describes the locks that a name with colons means for lockersh --lock. It reports and leaves
 // out those that the cluster does not show us.
+//
+// For example, lockctl why deploy:prod describes the locks deploy and prod. With --json, it describes only the single lock
+// named deploy:prod.
 func (p *program) whyOfParts(ctx context.Context, name, user string) (parts []api.Why) {
 	var asked []string
 	for part := range strings.SplitSeq(name, ":") {

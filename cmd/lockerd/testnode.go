@@ -24,6 +24,10 @@ const (
 )
 
 // serveTestNode is --test-node. It serves a private node until the test has ended, and returns the exit code.
+//
+// At SIGTERM, SIGINT or SIGHUP, the node stops and removes its directory. It does the same when its input or its parent has
+// ended, but first gives its clients up to 10 s to release their locks. If the node itself gets SIGKILL, its directory
+// lockertest* remains.
 func serveTestNode(in io.Reader, signals <-chan os.Signal, stdout, stderr io.Writer) int {
 	parent := os.Getppid()
 	// The node must outlive a kill of the test's process group, to remove its directory. The call

@@ -20,6 +20,9 @@ import (
 
 // This file serves the regular files that the job has open only for appending. While the job is saved, logrotate may remove such a file, or
 // replace it with one that has another mode. But the file may also have the job's results. So a restart creates only Manifest.Logs anew.
+//
+// If the job was saved on another host, and the log's directory is on no known network file system, the restore fails
+// instead of creating the log, because that host may still have the file.
 
 // logsOf returns the value of Manifest.Logs.
 func (o *Order) logsOf(m *Manifest, pipes []*outerPipe) (logs []Path) {

@@ -73,6 +73,9 @@ func (o *Order) write(ctx context.Context, f *os.File, m *Manifest, private *pri
 // checkReplaceable refuses to replace a directory, a pipe or a device, or a symbolic link to one.
 // It also refuses a link into /proc, even one that leads to a regular file. Without these checks, a
 // checkpoint to /dev/stdout, for example, would replace a link that all programs use. path is absolute.
+//
+// If path is any other symbolic link, the link itself is replaced, not its target. Instead of /dev/stdout, users can give
+// cr_checkpoint --fd 1.
 func checkReplaceable(path string) error {
 	// If Stat fails, the file is missing, or creating it will fail later with the same error.
 	switch st, err := os.Stat(path); {

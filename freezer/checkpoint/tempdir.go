@@ -98,6 +98,14 @@ func keepTempDir(private *privateDir) *TempDir {
 }
 
 // isSharedTemp reports whether a TMPDIR is likely to be there wherever and whenever dir, the checkpoint's directory, is.
+//
+// A TMPDIR counts as shared in two cases:
+//
+//   - It is on none of the usual local file systems, which are ext4, XFS, Btrfs, F2FS, ZFS, tmpfs and overlays.
+//   - It is on the file system of the checkpoint directory. That does not count if only one of the two is below /tmp,
+//     /var/tmp or /dev/shm.
+//
+// These three directories themselves never count as shared.
 func isSharedTemp(tmpdir, dir string) bool {
 	if slices.Contains(tempDirs, tmpdir) {
 		return false

@@ -11,6 +11,14 @@ import (
 )
 
 // This file keeps the results. It adds the run of each ended hold, and forgets results when their memory is full.
+//
+// A job with a name has failed if its holder dies before the release. Death means that a signal or a reboot ends the
+// holder's process, or that the process exits with a status other than 0. There are three exceptions:
+//
+//   - A death counts as an unknown result if the cluster does not learn how the process has ended. To learn that, the
+//     cluster usually needs a node on the holder's host, and Linux 6.15 or later.
+//   - A normal exit of Python's interpreter is not a death, even by sys.exit(1).
+//   - With --stdio, an exit status that --success-status lists is not a death.
 
 // anyProgram is the Digest, beside an empty Program, of a failure from before FormatResults, whose job is not known.
 const anyProgram = 1

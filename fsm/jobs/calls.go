@@ -9,6 +9,31 @@ import (
 
 // This file notes requests, and calls that end without a run. A waiter is lost if its client may be dead. A spare is a
 // request that only waits to replace a running job.
+//
+// docs/reference/lockctl.md says what usually counts as a failure. These are the rare cases, each with its result:
+//
+//   - A job is broken, replaced or killed, or loses its lock, while its steps wait. Only the job has failed. The steps are
+//     cancelled, except those that wait for one of the job's own locks. That includes a killed job whose other processes
+//     keep the lock.
+//   - A job is ended from outside, and its running steps are killed with it. These steps have failed too, because they may
+//     have left their work half done.
+//   - A signal or a crash ends the wait of a step while its job runs. The step has not failed, because the job's status
+//     decides. The step's own --timeout is a failure.
+//   - A waiter is killed or cut off, or misses its turn because its process is stopped. The failure is open until the waiter
+//     asks again. The events and the history do not mark the wait as failed.
+//   - lockersh has left the queue without a run, as while it waits at the limit of tasks. The failure is open until lockersh
+//     asks again, or reports its result.
+//   - A guest has a stale ticket, as when its reservation has ended. The call has failed. It is listed under the locks of
+//     its --lock, or without that option under the name stale-ticket.
+//   - A signal ends the wait of a job that has given way with `--checkpoint`, as when its drained host reboots. The end of
+//     the wait adds no failure.
+//   - The program that has started lockersh --stdio ends during the wait. The call has failed if the program was killed, but
+//     usually not if it has exited with 0.
+//   - An exception ends the wait of a named job in Python, as from asyncio.wait_for or a signal handler. The call has failed
+//     if the program then ends within a minute: by an uncaught exception other than Ctrl-C, or because that exception is a
+//     sys.exit with a status other than 0.
+//   - The file server refuses the writes of a job, even of one with --exec. The run has failed.
+//   - A job is asked to give way, and finishes its work meanwhile. The run has succeeded.
 
 // numberOf is a short form of the id, which is 0 only for the zero id.
 func numberOf(id schema.RequestID) uint64 {
@@ -148,6 +173,11 @@ func (k *Txn) NoteRequest(a *schema.Acquire) {
 }
 
 // NoteNewClaim is called when a new request is queued or granted. It may be the return of a spare.
+//
+// A success usually closes only failures that are older than its call. Spares are the exception. A spare is a call that only
+// waits to replace the running job: it has --standby, --once-retry or --checkpoint. If the job has a name, any success of
+// that job closes a spare's failed wait. So does the spare's return. For example, a reboot of the host w2 ends the wait of a
+// standby, which opens a failure. That failure closes as soon as the standby on w2 waits again.
 func (k *Txn) NoteNewClaim(a *schema.Acquire) {
 	if k.Format < schema.FormatLedger || !a.Call.Stated() || !a.IsSpare() {
 		return

@@ -111,6 +111,9 @@ func (r *Run) repeats(earlier *Run) bool {
 // redoes reports whether the run has done the work of a failure of its user and lock. name is that of the failure's
 // job, and given is false if that name was implied. Without a name, a common program is not enough, because it may
 // have had other arguments.
+//
+// A success with an implied name closes only failures of the same program, even if the failed job had its name from --job.
+// So "lockersh --lock db --once 1h -- ./vacuum" does not close a failure of "lockersh --lock db --job db -- ./backup".
 func (r *Run) redoes(failure *Run, name string, given bool) bool {
 	if r.Call.Name == "" {
 		return r.repeats(failure)

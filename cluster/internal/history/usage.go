@@ -23,6 +23,9 @@ const (
 )
 
 // Usage sums up the records of the lock in q, as far as sees accepts their locks.
+//
+// In the figures of single slots, a run, also that of a guest, counts for each of its slots. It does not count as a failure
+// of the slot if it never started, gave way, or was ended by the cluster, as by a break or a time limit.
 func (src Source) Usage(ctx context.Context, q Query, sees func(locks []string) bool) (api.Usage, error) {
 	lock := string(q.Lock)
 	t, slots := tally{}.forLock(lock), slotTally{}

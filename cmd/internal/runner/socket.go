@@ -19,6 +19,10 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/batch"
 )
 
+// If lockersh runs as root, an unprivileged process of the job can ask for a checkpoint too. All processes of the job must
+// then belong to the caller's user alone, and have neither capabilities nor hidden memory (PR_SET_DUMPABLE). The checkpoint
+// file belongs to that user, so a restart by root needs --trust.
+
 // commandRequest is the command's own request for a checkpoint. There is one at a time.
 type commandRequest struct {
 	ctx    context.Context

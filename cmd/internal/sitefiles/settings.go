@@ -11,6 +11,9 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/sitefailover"
 )
 
+// The time of lockctl init --failover goes into client.toml, and into the nodes' default-failover. The name of --dns-name
+// goes into join, servers and http-names, instead of the servers' own names.
+
 // DefaultFailover outlasts the reboot of a server or a switch, so that these pause no job.
 const DefaultFailover = "5m"
 

@@ -14,6 +14,9 @@ import (
 	"github.com/lockerd/lockerd/internal/host/outsiders"
 )
 
+// The private server inherits the resource limits and the cgroup of the call that starts it. It is not part of that call's
+// job, or of an outer one: --wait-all does not wait for it, and lockersh does not end it together with a job.
+
 // maxLog limits the server's log, in bytes. A larger log is emptied when a server is started.
 const maxLog = 1 << 20
 

@@ -14,6 +14,9 @@ import (
 
 // joinGuest sets CommonFence if the cluster has granted l as a part of an outer guest's locks.
 // After an error, the step must not run: its own fence would make a store reject the other guests.
+//
+// So if a lockersh inside a guest cannot ask the cluster whether it needs the parent's fence, it runs nothing, and exits
+// with status 69.
 func (s *Call) joinGuest(l *locker.Locker) error {
 	isGuest := func(h nested.Hold) bool { return h.Common != h.Fence }
 	if s.CommonFence != 0 || !slices.ContainsFunc(s.Outer, isGuest) {

@@ -113,6 +113,10 @@ func WriteFence(fd int, fence uint64) error {
 // GrantVariables is LockVariables for a request of this lockersh. A lock without slots leaves
 // LOCKER_SLOTS alone, so that a job keeps its GPUs inside a second lock. But slots that were granted
 // before format 6 have no numbers, and those of an outer hold must not pass for them.
+//
+// A job that takes a whole pool, as with a plain --lock gpu, gets the slot numbers in LOCKER_SLOTS only if the pool's count
+// was stored before the grant. A lockersh inside another job keeps the outer job's LOCKER_SLOTS_NAME for all pools that it
+// does not take itself.
 func (s *Call) GrantVariables(g locker.Grant) []string {
 	g.Fence = s.JobFence(g.Fence)
 	if s.Request.Slots > 0 && len(g.Slots) == 0 {

@@ -16,6 +16,11 @@ import (
 )
 
 // This file ends a call: it prints the error, and returns the exit status.
+//
+// If no server answers at the end of the command, a helper process reports its status later. The cluster may record the run
+// as failed before that. By then, the calls that have waited for the result of --once have ended with 76. The run stays
+// failed if the helper is killed, as at the end of a container or of a systemd unit. It also stays failed if the lock has
+// failed over meanwhile, or its lease has run out.
 
 // End records a failed call, prints why lockersh ends, as --quiet and --verbose allow, and returns the exit status.
 func (s *Call) End(code int, err error) int {

@@ -14,6 +14,9 @@ import (
 )
 
 // This file reports a call that ends without running its job to the cluster, so that lockctl jobs lists it as failed.
+//
+// With --log, lockersh writes to the log file why a command cannot be started. If the command is not in PATH, or the log
+// file cannot be opened, the job fails without waiting for the lock.
 
 // FailureReportTime is how long the report of a failed call may delay the exit.
 const FailureReportTime = 1800 * time.Millisecond

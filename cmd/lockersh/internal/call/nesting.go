@@ -93,6 +93,9 @@ func (s *Call) warnOfOuterFailover(g *locker.Grant, mount string) {
 
 // endsRest reports whether the other processes of the job must end when its command is cut short, and that command
 // names a lockersh. The inner call cannot tell that alone: after the end of a script, a step in the background looks like the command.
+//
+// If the command is itself a lockersh, that inner call inherits --kill-rest from an outer --kill-rest or --lease, unless one
+// of the two calls has --wait-all. An inner call that a script or a quoted command starts inherits nothing.
 func (s *Call) endsRest() bool {
 	namesLockersh := slices.ContainsFunc(s.Command.Argv, func(word string) bool { return filepath.Base(word) == "lockersh" })
 	return namesLockersh && (s.Command.Rest == job.EndRest || s.Command.Rest == job.KillRest) && !s.Command.WaitAll

@@ -33,6 +33,11 @@ func (s *Call) hasEmptiedOutput(err error) bool {
 }
 
 // isOutOfRunsReach reports whether the run that is in the way of this call cannot have written our output file. In doubt, it can.
+//
+// These cases are in doubt:
+//
+//   - The file system is of an unknown kind, or is a volume of a container, or this host exports directories by NFS.
+//   - The cluster cannot name the run's host, for example because ten later jobs have had the lock.
 func (s *Call) isOutOfRunsReach(err error) bool {
 	l := s.Outcome.asker
 	if l == nil || !netfs.IsPrivate(unix.Stdout) {

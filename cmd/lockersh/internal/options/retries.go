@@ -10,6 +10,12 @@ import (
 const ShortOutage = 5 * time.Second
 
 // readRetries decides how long lockersh looks for a server.
+//
+// If a node answers that the cluster has no leader, lockersh first waits 30 s for an election, or 2 s with --try. The 7 s of
+// --try start again whenever a node says that the cluster works, as under overload. To withdraw a request that got no
+// answer, lockersh needs up to 4 s more.
+//
+// With only --connect-delay, lockersh makes three tries, but one if it has --try without --once.
 func (s *Options) readRetries(r *raw, fs *pflag.FlagSet) {
 	o := &s.locker
 	o.ConnectTries = r.connectTries

@@ -7,6 +7,9 @@ import (
 	"github.com/lockerd/lockerd/internal/holding/holder"
 )
 
+// The list of --success-status also applies if a signal ends the wait for the lock. With 143 in the list, SIGTERM to a
+// waiting lockersh is not a failure.
+
 // FormatStatuses returns a set as a value of --success-status, or "" if it is empty.
 func FormatStatuses(set holder.Statuses) string {
 	var words []string

@@ -14,6 +14,9 @@ import (
 )
 
 // This file asks the servers for their default failover time, which a job without --failover takes.
+//
+// Under a default failover time, a job that runs ssh or kubectl pins its hold. This pin ends within a quarter of the
+// failover time after the client's end.
 
 // siteTerms returns nil unless the job may take the failover time of the servers.
 func (s commandCall) siteTerms() *options.SiteTerms {

@@ -17,6 +17,14 @@ import (
 )
 
 // This file has the messages that the user sees while the command runs, such as for a lost lock or a pause.
+//
+// The user learns in these ways of work that a command has left behind:
+//
+//   - On a terminal or with --verbose, lockersh names it in one line. Otherwise it prints nothing, so cron sends no mail.
+//   - A later call that waits for the lock, or finds it busy, names the work, also with -n. So does lockctl why.
+//   - After 30 s, lockctl jobs --check reports the hold.
+//
+// A script that ends with wait causes neither a line nor an alarm.
 
 // lossText describes a loss. A guest whose parent is a job has no reservation that could be named.
 func lossText(loss locker.Loss) string {

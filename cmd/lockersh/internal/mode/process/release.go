@@ -56,6 +56,8 @@ func (s *processCall) neighboursOfProcess() *netfs.Neighbours {
 
 // flushForProcess is the flush of --release. That lockersh does not know the --files of --for, but it has
 // inherited the descriptors that the script keeps open.
+//
+// So it flushes all of these, such as a file that the script has opened with exec 3>>results.
 func (s *processCall) flushForProcess() error {
 	files := s.Files
 	fds, _ := procfs.Self.FDs()

@@ -18,6 +18,9 @@ import (
 )
 
 // This file has the protocol of --stdio: JSON events on standard output, and exit statuses on standard input.
+//
+// If a named job closes the input without an exit status, the release comes up to 2 s later, because lockersh waits to see
+// whether the caller dies.
 
 // An event is a line that --stdio prints: see docs/reference/stdio.md.
 type event struct {
