@@ -52,7 +52,11 @@ func beginning(cmdline []byte) []byte {
 }
 
 // withoutRunner returns the user's command if cmdline is that of a runner, and otherwise cmdline.
+// The arguments of dflock's keeper tell a user nothing, and its hold names the script.
 func withoutRunner(cmdline []byte) []byte {
+	if bytes.HasPrefix(cmdline, []byte(procfs.DescriptorKeeperName+"\x00")) {
+		return nil
+	}
 	args, isRunner := bytes.CutPrefix(cmdline, []byte(procfs.RunnerName+"\x00"))
 	if !isRunner {
 		return cmdline

@@ -3,6 +3,8 @@ package liveness
 import (
 	"strings"
 	"testing"
+
+	"github.com/lockerd/lockerd/internal/host/procfs"
 )
 
 func TestCutLeavesNoPartOfASecret(t *testing.T) {
@@ -16,5 +18,17 @@ func TestCutLeavesNoPartOfASecret(t *testing.T) {
 	const short = "export\x00run1-20270105162500"
 	if got := string(beginning([]byte(short))); got != short {
 		t.Errorf("got %q, want %q", got, short)
+	}
+}
+
+func TestHelpersShowNoArgumentsOfTheirOwn(t *testing.T) {
+	for cmdline, want := range map[string]string{
+		procfs.RunnerName + "\x00settings\x00make\x00all\x00":              "make\x00all\x00",
+		procfs.DescriptorKeeperName + "\x001ms\x00221\x000\x00-n\x009\x00": "",
+		"make\x00" + procfs.DescriptorKeeperName + "\x00":                  "make\x00" + procfs.DescriptorKeeperName + "\x00",
+	} {
+		if got := string(withoutRunner([]byte(cmdline))); got != want {
+			t.Errorf("%q: got %q, want %q", cmdline, got, want)
+		}
 	}
 }
