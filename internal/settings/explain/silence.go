@@ -128,7 +128,9 @@ func (o Outlook) String() string {
 	if o.Replaceable {
 		fate += "; a newer job with --replace ends it after --notice in any case"
 	}
-	if o.Limit > 0 {
+	if o.Limit > 0 && o.Hold.Failover > 0 && !o.Hold.Pinned { // the end of such a hold waits for the failover time
+		fate += "; while its host answers, --hold ends it after " + Duration(o.Limit)
+	} else if o.Limit > 0 {
 		fate += "; --hold ends it after " + Duration(o.Limit) + " in any case"
 		if option == "" {
 			return fate

@@ -89,3 +89,14 @@ func whyOf(h api.Hold) string {
 	why := api.Why{Lock: h.Lock, Holds: 1, Holders: []api.Holder{{Hold: h}}}
 	return strings.Join(LinesWithFates(why, func(string) bool { return false }), "\n")
 }
+
+func TestTimeLimitPromisesNothingForADeadHostWithAFailoverTime(t *testing.T) {
+	for want, h := range map[string]api.Hold{
+		"while its host answers, --hold ends it after 2m0s": {Failover: 300_000},
+		"; --hold ends it after 2m0s in any case":           {},
+	} {
+		if got := (Outlook{Hold: h, Limit: 120_000}).String(); !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+	}
+}
