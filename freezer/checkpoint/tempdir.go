@@ -142,7 +142,7 @@ func (t *TempDir) Remove() {
 // SavedTemp describes the [TempDir] in a checkpoint.
 type SavedTemp struct {
 	Path  Path `json:"path"`
-	Files int  `json:"files"` // how many files and directories it contains
+	Files int  `json:"files"` // how many files and directories the job has made there
 }
 
 // contains reports whether the checkpoint has the file with this path. It is false for nil.

@@ -121,7 +121,17 @@ func TestOnlyAbandonedTempDirsAreSwept(t *testing.T) {
 
 func TestJobWithoutTemporaryFilesNeedsNoPlaceForThem(t *testing.T) {
 	for files, refused := range []bool{false, true} {
-		_, err := (&Plan{}).restoreTemp(t.TempDir(), &SavedTemp{Path: "/dev/null/lockersh.tmp-1/tmp", Files: files}, nil)
+		temp, images := newTemp(t, t.TempDir()), t.TempDir()
+		t.Cleanup(temp.Remove)
+		if files > 0 {
+			runIn(t, temp.Path(), "touch rows")
+		}
+		saved, err := temp.save(t.Context(), images)
+		if err != nil {
+			t.Fatal(err)
+		}
+		saved.Path = "/dev/null/lockersh.tmp-1/tmp"
+		_, err = (&Plan{}).restoreTemp(images, saved, nil)
 		if (err != nil) != refused {
 			t.Errorf("with %d files: got %v, want a refusal: %v", files, err, refused)
 		}

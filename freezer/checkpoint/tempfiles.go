@@ -59,7 +59,7 @@ func (t *TempDir) save(ctx context.Context, images string) (*SavedTemp, error) {
 	return &SavedTemp{Path(t.content()), files}, nameWatchedFiles(images, t.content(), names)
 }
 
-// packTempFiles writes the two parts. It returns a name for each inode, and the number of names below dir.
+// packTempFiles writes the two parts. It returns a name for each inode, and the number of names that the job has made.
 func packTempFiles(ctx context.Context, dir, images string) (names map[fileID]Path, files int, err error) {
 	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL
 	list, errList := os.OpenFile(filepath.Join(images, tempListPart), flags, 0o600)
@@ -93,7 +93,8 @@ func packTempFiles(ctx context.Context, dir, images string) (names map[fileID]Pa
 			f.Extents, err = copyExtents(ctx, data, place, f.Size)
 		}
 		names[idOf(info)] = f.Name
-		if path != dir {
+		isPublic := f.Mode == fs.ModeDir|publicMode && filepath.Dir(path) == dir
+		if path != dir && !isPublic {
 			files++
 		}
 		return cmp.Or(err, json.NewEncoder(buffered).Encode(f))
