@@ -59,6 +59,8 @@ func TestRootsJobCanUseItsTMPDIRAsAnotherUser(t *testing.T) {
 	runIn(t, parent, "chmod 755 . ..")
 	temp := newTemp(t, parent)
 	defer temp.Remove()
+	// Go's child shares our memory when it changes its user, so the kernel makes this process non-dumpable too.
+	t.Cleanup(func() { _ = unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0) })
 	asNobody := func(script string) error {
 		cmd := exec.Command("/bin/sh", "-ec", script)
 		cmd.Dir, cmd.Env = "/", append(os.Environ(), "TMPDIR="+temp.Path())
