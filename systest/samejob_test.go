@@ -166,10 +166,13 @@ func TestEachRecipeIsRedUntilItsRepair(t *testing.T) {
 		if strings.Contains(block, "--once") && tried > 0 { // each needs a schedule of its own; B asks for the first one
 			block = strings.ReplaceAll(block, "lockersh --lock ", fmt.Sprint("lockersh --lock ", tried))
 		}
+		if strings.Contains(block, "freeze.ticket") { // a hotfix needs the freeze of an earlier block
+			block = "rm -f freeze.ticket\n" + regexp.MustCompile(`lockctl reserve .* freeze.ticket\n`).FindString(recipes) + block
+		}
 		tried++
 		run := func(dir string, once bool) string {
 			script := notShell.ReplaceAllStringFunc(local.Replace(block), func(s string) string { return either(once && strings.HasPrefix(s, "--once"), s, "") })
-			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 CUDA_VISIBLE_DEVICES=2,5 GPU_HOST=w1 ./recipe"
+			return "cd " + dir + "; cat >recipe <<'END'\n#!/bin/sh\n" + script + "END\nchmod +x recipe; PATH=$PATH:$PWD; PATH=" + d.dir + ":$PATH SLURM_ARRAY_TASK_ID=1 CUDA_VISIBLE_DEVICES=2,5 GPU_HOST=w1 TMPDIR=$PWD LOCKERD_FILE='# the desk names the servers' ./recipe"
 		}
 		d.expect(1, "FAILED", ">fail; "+run(".", true)+" || :; lockctl jobs --check")
 		d.expect(0, "(?m)^OK", "rm fail; "+run(either(strings.Contains(block, "--job"), "other", "."), false)+"; lockctl jobs --check --within 1h")
