@@ -76,6 +76,7 @@ func isSocket(nc net.Conn) bool {
 
 func newConn(nc net.Conn, at endpoint) *conn {
 	c := &conn{nc: nc, at: at, in: reader{source: nc}}
+	c.in.wakeFunc = c.in.wake
 	c.replies = transport.NewReplyReader(&c.in)
 	return c
 }

@@ -54,9 +54,12 @@ func (l *Locker) GoIfLasting(watch func()) {
 	}
 }
 
+// monitorRuns is hold.companion from the start of the monitor on.
+var monitorRuns = new(func())
+
 // startCompanion is the monitor's part in GoIfLasting.
 func (h *hold) startCompanion() {
-	watch := h.companion.Swap(new(func()))
+	watch := h.companion.Swap(monitorRuns)
 	if watch != nil {
 		go (*watch)()
 	}

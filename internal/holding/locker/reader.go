@@ -32,7 +32,8 @@ type reader struct {
 	until   time.Time       // may be zero
 	checked <-chan struct{} // may be nil
 
-	wakes atomic.Int64 // the calls of wake that have not ended a read
+	wakes    atomic.Int64 // the calls of wake that have not ended a read
+	wakeFunc func()       // wake; a method value would be allocated at each read
 
 	start [len(httpStart)]byte // the first bytes of the connection
 	size  int                  // how many of them have come
@@ -40,7 +41,9 @@ type reader struct {
 
 func (r *reader) Read(b []byte) (int, error) {
 	_ = r.source.SetReadDeadline(r.until) // it fails only if the read fails too
-	defer context.AfterFunc(r.ctx, r.wake)()
+	if r.ctx.Done() != nil {
+		defer context.AfterFunc(r.ctx, r.wakeFunc)()
+	}
 	if checked := r.checked; checked != nil {
 		over := make(chan struct{})
 		defer close(over)
