@@ -190,6 +190,9 @@ func (g *Log) Announce(ctx context.Context, l *locker.Locker) {
 
 // Report sends the end of the output to the cluster. Call it before the release: the next holder may
 // write to the same file.
+//
+// The excerpt includes anything that other processes have appended to the file during the job. If the host dies, or no
+// server answers within 2 s after the job's end, lockctl logs can only name the file.
 func (g *Log) Report(l *locker.Locker, patience time.Duration) {
 	if g == nil {
 		return

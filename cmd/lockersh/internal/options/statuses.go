@@ -8,7 +8,7 @@ import (
 )
 
 // The list of --success-status also applies if a signal ends the wait for the lock. With 143 in the list, SIGTERM to a
-// waiting lockersh is not a failure.
+// waiting lockersh is not a failure. A lost lock and a command that cannot start are failures, whatever the list says.
 
 // FormatStatuses returns a set as a value of --success-status, or "" if it is empty.
 func FormatStatuses(set holder.Statuses) string {

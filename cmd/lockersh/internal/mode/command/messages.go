@@ -24,6 +24,8 @@ import (
 //   - A later call that waits for the lock, or finds it busy, names the work, also with -n. So does lockctl why.
 //   - After 30 s, lockctl jobs --check reports the hold.
 //
+// With --exec, lockersh prints no line about the work of its own command.
+//
 // A script that ends with wait causes neither a line nor an alarm.
 
 // lossText describes a loss. A guest whose parent is a job has no reservation that could be named.
@@ -141,6 +143,9 @@ func (s commandCall) announceAttempt(v holder.Verdict) {
 }
 
 // reportPause says that the job has paused at its deadline, or goes on.
+//
+// SIGKILL to lockersh kills a paused job at once. Any signal but SIGKILL, SIGTERM and SIGINT waits until the job
+// continues. If lockersh kills the job during a pause, it ends with status 137, or by SIGINT after Ctrl-C.
 func (s commandCall) reportPause(j *work.Job, paused bool) {
 	if !paused {
 		s.Notice("the job still has the lock %s, and goes on", s.ShownNames())
