@@ -16,6 +16,9 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// lockctl logs exits with status 1 if the run is unknown, is not known to be the caller's, or has reported no output. With
+// --failed, it also exits with 1 if no recent run has failed. Without --json, it drops colours and escapes other control
+// characters.
 func (p *program) logsCommand() *cobra.Command {
 	var fence uint64
 	var failed bool
