@@ -43,6 +43,8 @@ func IsNavigation(r *http.Request) bool {
 }
 
 // WithPageWait limits how long the check of a token may take, if the request is for a page. Without a leader, a page must soon say so.
+// A viewer who needs no token then gets a server's own copy of the lock table, or no locks from an agent. Other viewers
+// see only a red line that the cluster is down, until there is a leader.
 func WithPageWait(r *http.Request) (*http.Request, context.CancelFunc) {
 	if kindOf(r) == "" {
 		return r, func() {}

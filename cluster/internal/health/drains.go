@@ -6,6 +6,7 @@ import (
 )
 
 // checkDrains reports the drains that another machine has inherited with its name.
+// A node in a container cannot tell that its machine is new.
 func (f *Facts) checkDrains(p *findings) {
 	drains := f.Table.InheritedDrains
 	if len(drains) == 0 {

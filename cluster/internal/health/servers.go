@@ -123,6 +123,7 @@ func (f *Facts) unreachableAdvice(s api.ServerStatus, arg string) string {
 func mayLose(voters int) int { return voters - votes.Majority(voters) }
 
 // checkVotes warns unless the cluster can lose as many servers as it was set up for.
+// With --replace-after, surplus voters are only a notice.
 func (f *Facts) checkVotes(p *findings) {
 	voters, reachable := f.votes()
 	if f.NoLeader != nil || voters == 0 {
@@ -164,6 +165,8 @@ func (f *Facts) fewVotersAdvice(voters int) string {
 
 // checkJoin warns before new nodes can no longer find the cluster. A short list that is correct may be
 // intended, unless servers are replaced without an operator.
+// So the finding is only a notice if all addresses answer, and --replace-after is off. The check does not account for
+// load balancers.
 func (f *Facts) checkJoin(p *findings) {
 	voters, _ := f.votes()
 	named := len(f.servers(func(s api.ServerStatus) bool { return s.Reachable && slices.Contains(f.Joined.Servers, s.ID) }))

@@ -41,6 +41,8 @@ func IsDue(t schema.ListToken, now time.Time) bool {
 }
 
 // checkTokenFiles names the files that their expiry or a rotation is about to end.
+// Only the expiry of a file in use is a warning, and only if its life is at least briefLife. The running servers may
+// not know of every use.
 func (f *Facts) checkTokenFiles(p *findings) {
 	files, severity := f.TokenFiles, api.Notice
 	var due, old []string

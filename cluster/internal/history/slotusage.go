@@ -11,6 +11,7 @@ import (
 )
 
 // maxSlotUsages limits api.Usage.BySlot.
+// The list has the slots with the most failures.
 const maxSlotUsages = 256
 
 // slotTally counts the runs of one lock by slot. It has no more entries than the lock has had slots in use at once.

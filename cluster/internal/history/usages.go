@@ -13,6 +13,7 @@ import (
 	"github.com/lockerd/lockerd/transport"
 )
 
+// maxUsages is the number of locks that lockctl usage lists for a prefix.
 const maxUsages = 10_000
 
 // ErrTooManyLocks is the error of [Source.Usages] for a prefix that selects too much.
