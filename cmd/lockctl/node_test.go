@@ -2,8 +2,10 @@ package main
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -44,15 +46,15 @@ func TestLockctlReadsARealNode(t *testing.T) {
 	go io.Copy(io.Discard, log)
 	clients, web := found[1], found[2]
 
-	// request sends a LOCK of the lock a.
-	request := func(user string) *bufio.Reader {
+	// request sends a LOCK.
+	request := func(user, lock string) *bufio.Reader {
 		c, err := net.Dial("tcp", clients)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { c.Close() })
 		c.SetDeadline(time.Now().Add(20 * time.Second))
-		io.WriteString(c, "user "+user+"\nlock a\nblock 1\ntimeout 0\nhostname "+locker.FQDN()+"\nLOCK\n")
+		io.WriteString(c, "user "+user+"\nlock "+lock+"\nblock 1\ntimeout 0\nhostname "+locker.FQDN()+"\nLOCK\n")
 		return bufio.NewReader(c)
 	}
 	// until reads answers up to the first line that contains the given text.
@@ -68,8 +70,8 @@ func TestLockctlReadsARealNode(t *testing.T) {
 			}
 		}
 	}
-	until(request("alice"), "locked 1")
-	bob := request("bob")
+	until(request("alice", "a"), "locked 1")
+	bob := request("bob", "a")
 	until(bob, "print_waiting alice")
 
 	// ask runs lockctl, and checks its exit code and output.
@@ -133,8 +135,27 @@ func TestLockctlReadsARealNode(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatalf("lockctl watch printed %q after 20 s, want a broken lock", out)
 		}
-		until(request("carol"), "\n")
+		until(request("carol", "a"), "\n")
 		lockctl(t, web, "break a --now --by tester")
 	}
 	ask("break nobody-has-this", 1, `is not held`)
+
+	// dflock names a lock after the file's real path, and people type the path that their script has.
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = errors.Join(os.Symlink(".", dir+"/link"), os.WriteFile(dir+"/here", nil, 0o600), os.Symlink("here", dir+"/alias"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(request("dora", dir+"/here"), "locked 1")
+	until(request("dora", dir+"/elsewhere"), "locked 1")
+	for typed, file := range map[string]string{"/link/here": "/here", "/alias": "/here", "/link/elsewhere": "/elsewhere"} {
+		hint := "is locked under the name " + regexp.QuoteMeta(dir+file) + ": give that name"
+		ask("why "+dir+typed, 0, hint)
+		ask("locks "+dir+typed, 0, hint)
+		ask("break "+dir+typed, 1, hint)
+	}
+	ask("why "+dir+"/link/free", 0, `is not held\nnobody waits\n$`)
 }

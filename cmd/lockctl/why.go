@@ -51,10 +51,16 @@ func (p *program) whyCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.findAdminSocket(cmd, sameNode) // only administrators see the arguments of a holder's command
 			user := "_" + account.Word()     // a default owner name ends like this: see locker.DefaultUser
-			_, err := show(cmd, p, knownOr(noPrefix("why", args...), whyOf(args[0], user)), func(whole api.Why) {
+			why, err := show(cmd, p, knownOr(noPrefix("why", args...), whyOf(args[0], user)), func(whole api.Why) {
 				p.printWhyWithParts(whole, p.whyOfParts(cmd.Context(), args[0], user), user)
 			})
-			return err
+			if err != nil || p.json || why.Holds > 0 {
+				return err
+			}
+			if hint := p.fileLockHint(cmd.Context(), args[0]); hint != "" {
+				fmt.Fprintln(p.errs, "lockctl:", hint)
+			}
+			return nil
 		},
 	}
 }
