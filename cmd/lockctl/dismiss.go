@@ -23,9 +23,6 @@ const maxDismissed = 20
 // the end of the silence.
 //
 // After --retired, the jobs become neither OVERDUE nor LATE. A new run ends that.
-//
-// After a dismissal, jobs --check --within stops expecting successes of a mistyped program. That is a program that has
-// never succeeded, and whose last exit status was 126 or 127.
 func (p *program) dismissCommand() *cobra.Command {
 	var req api.DismissRequest
 	var silence string

@@ -10,8 +10,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// A quorum of the remaining servers must have caught up. Otherwise the removal needs --force, and the cluster grants
-// nothing until a majority is back. The last server is never removed.
 func (p *program) removeCommand() *cobra.Command {
 	var force bool
 	c := &cobra.Command{

@@ -103,7 +103,6 @@ If a server still has its data, prefer lockctl recover: that data is usually new
 	return c
 }
 
-// The entry of recover --before must be in the server's log, after its newest snapshot.
 func (p *program) recoverCommand() *cobra.Command {
 	var n newCluster
 	var yes bool

@@ -20,7 +20,6 @@ import (
 	"github.com/lockerd/lockerd/internal/settings/explain"
 )
 
-// lockctl status fails at a critical finding, and with --check also at a warning.
 func (p *program) statusCommand() *cobra.Command {
 	var digest, check bool
 	c := &cobra.Command{
@@ -146,7 +145,6 @@ func (p *program) printNode(s api.Status) {
 	w.Flush()
 }
 
-// lockctl members also shows the ids of the keys that each node has.
 func (p *program) membersCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "members",

@@ -31,6 +31,8 @@ func (p *program) snapshotCommand() *cobra.Command {
 	return c
 }
 
+// The file that lockctl snapshot save writes has a checksum, and only its owner can read it. A killed save leaves no
+// backup, but may leave a file whose name begins with ".tmp-".
 func (p *program) saveCommand() *cobra.Command {
 	var stale bool
 	c := &cobra.Command{
@@ -79,9 +81,6 @@ func oneFile(cmd *cobra.Command, args []string) error {
 }
 
 // download gets a backup from the node. --timeout limits each wait for data, not the whole download.
-//
-// The file that lockctl snapshot save writes has a checksum, and only its owner can read it. A killed save leaves no
-// backup, but may leave a file whose name begins with ".tmp-".
 func (p *program) download(ctx context.Context, stale bool) (backup.Header, *fsm.Machine, error) {
 	body, err := ask(ctx, p, with((*admin.Client).Snapshot, stale))
 	if err != nil {

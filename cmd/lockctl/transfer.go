@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The server that is to become the leader must have caught up.
 func (p *program) transferCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",

@@ -70,8 +70,6 @@ func awaitTestEnd(parent int, answered <-chan error, stopped <-chan struct{}, si
 }
 
 // answerTest answers each line of the input with one line, until the input ends.
-//
-// A line of more than 64 KiB ends the node with the status 64.
 func answerTest(in io.Reader, out io.Writer, breakLock func(name string) error) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, maxTestLine)

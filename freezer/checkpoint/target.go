@@ -44,9 +44,6 @@ func (t Target) String() string { return fmt.Sprintf("%s %d", t.scope, t.id) }
 
 // resolve returns the eldest process of a target, and all its processes. It fails if they
 // cannot be checkpointed.
-//
-// It also refuses a session that began outside our pid namespace, for which "ps -o sid" shows 0. The user must start such a job
-// with setsid(1), and restart it with --restore-sid or with "setsid cr_restart".
 func (t Target) resolve(all table) (root int, members []process, err error) {
 	if t.scope == "" || t.id <= 1 {
 		return 0, nil, fail(Args, syscall.EINVAL, "%d is not the id of a process, group or session that can be checkpointed: ids begin at 2", t.id)

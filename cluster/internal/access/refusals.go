@@ -23,9 +23,6 @@ const (
 )
 
 // Reasons lists all values of Reason.
-// Under --refuse-client-key, the client key counts as BadToken only at the HTTP port. The client port only logs that
-// key, because jobs use it while their agent restarts. A refused lockersh counts twice, because it also tries to report
-// its failure.
 var Reasons = []Reason{Handshake, Plaintext, WrongRole, Gossip, BadToken, Permission, Origin}
 
 // The log gets at most logLines refusals of one reason in each logPeriod. Otherwise anybody on

@@ -28,7 +28,6 @@ func (p *webPort) snapshot(w http.ResponseWriter, r *http.Request) {
 	// After the first byte, the client could not be told why the backup fails.
 	err = table.EncodeChecked(func([]byte) error { return r.Context().Err() })
 	if err != nil {
-		// The server cannot write the backup, and the text has the reason.
 		fail(w, http.StatusInternalServerError, err)
 		return
 	}

@@ -16,7 +16,6 @@ func forgetAll() explain.Advice {
 }
 
 // checkHosts reports each silent or unwatched host that has holds, whatever their standings. One line stands for all its holds.
-// A host does not count as silent if its programs have ended, and their locks are about to come free.
 func (f *Facts) checkHosts(p *findings) {
 	var blocking, overdue, unwatched []string
 	holds := 0

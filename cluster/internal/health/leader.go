@@ -13,8 +13,6 @@ var ownChecks = []string{"stopped", "bootstrap", "majority", "client-port", "clo
 // addLeaders adds the leader's results of the checks in which this node has found nothing itself. A notice of
 // this node hides no warning of the leader, or the node would be called healthy. Where both have found
 // the same about a server, the leader's advice counts: an agent does not know whether servers are replaced.
-// An agent shows the leader's findings besides its own, and a follower shows the leader's findings about servers. So
-// does a server that has no data, and that the cluster has not added.
 func (f *Facts) addLeaders(p *findings) {
 	if f.LeaderSilent {
 		p.add(api.Warning, "server", "ask again; if this lasts, run lockctl status on the leader's host", "the leader has not sent its findings in time")

@@ -14,7 +14,7 @@ const (
 	NoServerKey   = "they are servers without a server's key or certificate"
 )
 
-// checkRefused warns of the nodes that this server has refused lately. Gossip with a wrong key is only a notice.
+// checkRefused warns of the nodes that this server has refused lately.
 func (f *Facts) checkRefused(p *findings) {
 	names := make(map[string][]string)
 	for _, name := range slices.Sorted(maps.Keys(f.Refused)) {

@@ -123,7 +123,6 @@ func (f *Facts) unreachableAdvice(s api.ServerStatus, arg string) string {
 func mayLose(voters int) int { return voters - votes.Majority(voters) }
 
 // checkVotes warns unless the cluster can lose as many servers as it was set up for.
-// With --replace-after, surplus voters are only a notice.
 func (f *Facts) checkVotes(p *findings) {
 	voters, reachable := f.votes()
 	if f.NoLeader != nil || voters == 0 {

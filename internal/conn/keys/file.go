@@ -13,7 +13,6 @@ import (
 const (
 	// MaxKeys is the largest number of keys in a file. A rotation needs two. The limit is low
 	// because a node gossips the ids of all its keys, and gossip messages are small.
-	// A file has one key on each line, and a node accepts all of them. A node reads the file again at SIGHUP.
 	MaxKeys = 4
 
 	maxFile = 1 << 20 // bytes of a file with keys or certificates

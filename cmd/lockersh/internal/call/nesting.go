@@ -201,9 +201,6 @@ const proofPause = 100 * time.Millisecond
 //
 // The exception is a wait that cannot end: there is no --timeout, and the command that has the
 // lock certainly waits for this lockersh. Then watchDeadlock returns an error.
-//
-// In a pipeline, lockersh cannot be sure of that, so it warns and waits. A call with --once that would wait for the
-// result of the job inside which it runs exits with 77 at once, unless it has --try.
 func (s *Call) watchDeadlock(ctx context.Context) error {
 	var cycle string
 	select {

@@ -12,6 +12,15 @@ import (
 )
 
 // This file reports a refused command line as a failure of its job, if that job has a name.
+//
+// In these cases, lockersh reports nothing, and only lockctl jobs --check --within finds the job:
+//
+//   - The job's name is what the line lacks, as after --job "$EMPTY". The same holds if the name would be implied by a
+//     doubtful lock.
+//   - The name comes after a wrong option and a word that may be the command. With -- before the command, that cannot
+//     happen.
+//   - The servers are in doubt, as after --dhost "$EMPTY", or because client.toml cannot be read.
+//   - The call has --reentrant, and runs inside another job. That job gets the status.
 
 // ReportRefusedLine is for a line that options.Parse has refused. The user has got that error, so a report that fails
 // adds no second line.

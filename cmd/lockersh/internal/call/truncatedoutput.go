@@ -38,9 +38,6 @@ func (s *Call) hasEmptiedOutput(err error) bool {
 //
 //   - The file system is of an unknown kind, or is a volume of a container, or this host exports directories by NFS.
 //   - The cluster cannot name the run's host, for example because ten later jobs have had the lock.
-//
-// lockersh cannot see that Samba serves a local directory to the run's host, or that an ended container had it as a
-// volume. It then misses the emptied file.
 func (s *Call) isOutOfRunsReach(err error) bool {
 	l := s.Outcome.asker
 	if l == nil || !netfs.IsPrivate(unix.Stdout) {

@@ -26,9 +26,6 @@ func Failure(code int, err error) *keep.Failure {
 }
 
 // IsSkipped reports whether another run with --once has taken the place of the call, with or without success.
-//
-// A call that --once skips waits for the result of the other run. If that run's command has ended, and only work in the
-// background keeps the lock, the call exits within seconds with the result of that command.
 func IsSkipped(err error) bool {
 	return errors.Is(err, locker.ErrSkipped) || errors.As(err, new(*locker.RunFailedError))
 }

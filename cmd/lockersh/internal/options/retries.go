@@ -17,7 +17,7 @@ const ShortOutage = 5 * time.Second
 //
 // With only --connect-delay, lockersh makes three tries, but one if it has --try without --once.
 //
-// With --locklist, lockersh gives up after one try. With --local, it gives up after 4 tries, with a delay of 0.05 s.
+// With --locklist, lockersh gives up after one try.
 func (s *Options) readRetries(r *raw, fs *pflag.FlagSet) {
 	o := &s.locker
 	o.ConnectTries = r.connectTries

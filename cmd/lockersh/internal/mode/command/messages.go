@@ -143,9 +143,6 @@ func (s commandCall) announceAttempt(v holder.Verdict) {
 }
 
 // reportPause says that the job has paused at its deadline, or goes on.
-//
-// SIGKILL to lockersh kills a paused job at once. Any signal but SIGKILL, SIGTERM and SIGINT waits until the job
-// continues. If lockersh kills the job during a pause, it ends with status 137, or by SIGINT after Ctrl-C.
 func (s commandCall) reportPause(j *work.Job, paused bool) {
 	if !paused {
 		s.Notice("the job still has the lock %s, and goes on", s.ShownNames())

@@ -132,7 +132,7 @@ func (in *input) read(r *bufio.Reader, refuse func(error)) {
 	}
 }
 
-// take applies one line of the input. It skips spaces around a number.
+// take applies one line of the input.
 func (in *input) take(line string, refuse func(error)) {
 	text := strings.TrimSpace(strings.TrimPrefix(line, "\ufeff"))
 	status, err := strconv.ParseUint(text, 10, 8)
