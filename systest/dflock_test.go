@@ -154,7 +154,7 @@ func TestDflockTakesTheLocalServerFromClientToml(t *testing.T) {
 func TestHoldOfADescriptorIsItsOwn(t *testing.T) {
 	t.Parallel()
 	f := start(t, farm.Options{})
-	env := []string{"IPCLOCKER_HOST=" + f.Nodes[0].Client(), testenv.NoConfig}
+	env := []string{"IPCLOCKER_HOST=" + f.Nodes[0].Client(), "LOCKERD_HTTP=" + f.Nodes[0].HTTP(), testenv.NoConfig}
 	const prelude = `holds() { lockersh --locklist | grep -c "^$PWD/f "; }; await() { until eval "$1"; do sleep 0.05; done; }; : >f; `
 	for name, c := range map[string]struct{ script, output string }{
 		"a reader does not keep another's hold": {
@@ -166,6 +166,10 @@ func TestHoldOfADescriptorIsItsOwn(t *testing.T) {
 		"no writer passes a change to shared": {
 			`exec 9<f; dflock 9; lockersh --name $PWD/f echo writer 9<&- & await 'lockersh --locklist --json | grep -A9 "$PWD/f" | grep -q ticket'
 			dflock -sn 9; echo "reader $?"; dflock -u 9; wait`, "reader 0\nwriter\n",
+		},
+		"why says what keeps the lock after the script's end": {
+			`(dflock 9; until [ -e end ]; do sleep 0.05; done >/dev/null &) 9<f; lockctl why "$(realpath f)" | grep -c "has the file's descriptor; fuser"
+			: >end; await '[ $(holds) = 0 ]'`, "1\n",
 		},
 		"-u returns after the release": {`exec 9<f; dflock 9; dflock -u 9; holds; :`, "0\n"},
 		"flock itself unlocks":         {`exec 9<f; dflock 9; flock -u 9; await '[ $(holds) = 0 ]'`, ""},

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/lockerd/lockerd/cluster/api"
+	"github.com/lockerd/lockerd/internal/rules/ident"
 	"github.com/lockerd/lockerd/internal/rules/request"
 	"github.com/lockerd/lockerd/transport"
 )
@@ -86,10 +87,13 @@ func Held(h api.Hold) string {
 	return "held"
 }
 
-// holdDetails returns the lines about a hold's slots, reservation and reason.
+// holdDetails returns the lines about a hold's descriptor, slots, reservation and reason.
 func holdDetails(h api.Hold) (lines []string) {
 	if h.Under != 0 {
 		lines = append(lines, fmt.Sprintf("  it runs under the hold with fence %d", h.Under))
+	}
+	if ident.LockedFileOf(h.Owner) != (ident.LockedFile{}) {
+		lines = append(lines, "  it lasts while a process on "+HostOf(h)+" has the file's descriptor; fuser -v with the file's path lists these processes there")
 	}
 	if len(h.Numbers) > 0 {
 		lines = append(lines, "  it has "+Slots(h.Numbers, h.Takes, 1))
