@@ -59,7 +59,25 @@ func start(t *testing.T, o farm.Options) *farm.Farm {
 			t.Error(err)
 		}
 	})
+	sharesBootID := f.Nodes[0].Named() && f.Nodes[0].Machine == nil
+	if sharesBootID && o.Binary == lockerd { // the first release keeps no records of hosts
+		awaitHosts(t, f)
+	}
 	return f
+}
+
+// awaitHosts waits until the table has a record of each node's host. The leader writes one a moment after the node
+// has connected. Until then, the host passes for a container on another host with the same boot id.
+func awaitHosts(t *testing.T, f *farm.Farm) {
+	t.Helper()
+	ctx := limited(t, time.Minute)
+	must(t, farm.Await(ctx, "a record of each host", func() error {
+		hosts, err := f.Nodes[0].API().Hosts(ctx)
+		if err == nil && len(hosts) < len(f.Nodes) {
+			err = fmt.Errorf("the cluster knows %d of %d hosts", len(hosts), len(f.Nodes))
+		}
+		return err
+	}))
 }
 
 // limited returns the test's context with a timeout.

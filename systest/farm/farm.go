@@ -229,28 +229,7 @@ func (f *Farm) start(ctx context.Context) error {
 	}
 	// Wait for all nodes, not only the running ones. If a node has already ended, the error then
 	// shows the last line of its log.
-	if err := f.awaitReady(ctx, f.Nodes); err != nil {
-		return err
-	}
-	if n := f.Nodes[0]; n.named && n.Machine == nil {
-		return f.awaitHosts(ctx)
-	}
-	return nil
-}
-
-// awaitHosts waits until the table has a record of each node's host. The leader writes one a moment after the node
-// has connected. Until then, the host passes for a container on another one, since they share a boot id.
-func (f *Farm) awaitHosts(ctx context.Context) error {
-	return Await(ctx, "a record of each host", func() error {
-		hosts, err := f.Nodes[0].API().Hosts(ctx)
-		if err != nil {
-			return err
-		}
-		if len(hosts) < len(f.Nodes) {
-			return fmt.Errorf("the cluster knows %d of %d hosts", len(hosts), len(f.Nodes))
-		}
-		return nil
-	})
+	return f.awaitReady(ctx, f.Nodes)
 }
 
 // Close kills all nodes and removes their data and networks.
