@@ -83,8 +83,10 @@ func TestLockershOptionsWorkAcrossHosts(t *testing.T) {
 		u.start(a, "lockersh --lock lost --on-lost-run 'echo hook' true").want(0, "")
 	})
 	test("deadlock", func(u *user) {
+		// A break also cancels the job's waiting step. A script that then ended by itself could be faster than its signal.
+		const awaitSignal = `status=$?; [ $status != 81 ] || exec sleep 600; exit $status`
 		job := func(at *farm.Node, outer, inner, option string) *shellRun {
-			return u.start(at, fmt.Sprintf(`lockersh --lock %[1]s 'echo held; until [ -e %[1]s ]; do sleep 0.05; done; lockersh --lock %s %s echo done'`, outer, inner, option))
+			return u.start(at, fmt.Sprintf(`lockersh --lock %[1]s 'echo held; until [ -e %[1]s ]; do sleep 0.05; done; lockersh --lock %s %s echo done; %s'`, outer, inner, option, awaitSignal))
 		}
 		jobs := []*shellRun{job(a, "x", "y", "--fail-on-deadlock"), job(b, "y", "z", ""), job(c, "z", "x", "")}
 		for _, s := range jobs {
