@@ -19,7 +19,10 @@ var (
 
 const (
 	workerContainer = `--rm --pull never --network none -v /run/jobs:/run/jobs -w "$PWD" job /run/jobs/bin/worker 1`
-	podmanEnv       = "export HOME=/run/nobody XDG_RUNTIME_DIR=/run/nobody TMPDIR=/run/nobody; "
+	podmanEnv       = "export HOME=/run/nobody XDG_RUNTIME_DIR=/run/nobody TMPDIR=/run/nobody " + noSessionBus + "; "
+
+	// Where dbus-launch is installed, Podman would start a session bus, and that daemon keeps the lock of a killed job.
+	noSessionBus = "DBUS_SESSION_BUS_ADDRESS=unix:path=/run/nobody/no-bus"
 
 	// imageScript packs the programs that a worker needs.
 	imageScript = `umask 022
