@@ -220,6 +220,15 @@ func TestRuleEndsTheScriptOfADescriptorBeforeItsLockMoves(t *testing.T) {
 	stays.shows("held")
 	must(t, f.Nodes[1].Cut())
 	on(f.Nodes[0]).run(`dflock /run/moves cat $1/moves; dflock -n /run/stays true; echo $?; ls $1`, dir).want(0, "stopped\n(dflock: .* silent .*\n)?1\nmoves\nnode.toml\n")
+
+	// Nothing will free that lock, so both forms say why they wait.
+	command, descriptor := on(f.Nodes[0]).start(`dflock /run/stays echo ran`), on(f.Nodes[0]).start(`exec 9>/run/stays; dflock 9; echo ran`)
+	const reason = `dflock: waiting: /run/stays is held by .* silent .*\n`
+	command.shows(reason)
+	descriptor.shows(reason)
+	on(f.Nodes[0]).run("LOCKERD_ADMIN="+f.Nodes[0].Admin()+" lockctl break --now /run/stays").expect(0, "Broken")
+	command.want(0, reason+"ran\n")
+	descriptor.want(0, reason+"ran\n")
 }
 
 func TestSecondLockOfAScriptPassesADrain(t *testing.T) {

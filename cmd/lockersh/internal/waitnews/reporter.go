@@ -23,6 +23,8 @@ import (
 type Reporter struct {
 	Locks                 []string
 	Quiet, Verbose, Local bool
+	// TellsStuck makes an exception to Quiet for a hold that only a person can end. dflock is quiet without being asked.
+	TellsStuck bool
 
 	Crowd *Crowd    // may be nil
 	Began time.Time // of the wait
@@ -59,8 +61,10 @@ func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int
 
 // watchLongWait starts the observers that look at once, and then every stuckEvery.
 func (s Reporter) watchLongWait(ctx context.Context, l *locker.Locker, observers *sync.WaitGroup) {
-	if !s.Quiet && !s.Local {
+	if (!s.Quiet || s.TellsStuck) && !s.Local {
 		observers.Go(func() { s.watchHolders(ctx, l, s.Verbose || outlet.IsUsableTerminal(syscall.Stderr)) })
+	}
+	if !s.Quiet && !s.Local {
 		observers.Go(func() { s.watchDrain(ctx, l) })
 	}
 	observers.Go(func() { watchAncestors(ctx, l) })

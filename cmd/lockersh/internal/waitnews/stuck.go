@@ -45,6 +45,11 @@ func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains b
 			pause = time.Minute // a server of IPC::Locker, or an outage
 		case h == nil || ctx.Err() != nil:
 		case told && h.Writes != nil && h.Writes.Gone != 0: // syncForKilledHolders says what the wait needs
+		case s.Quiet: // see TellsStuck; left work keeps a lock under flock too
+			if explain.Stuck(*h) && h.NeedsPerson && !isLeftWork(*h) {
+				fmt.Fprintln(outlet.Stderr(), "lockersh: waiting:", stuckText(h))
+				return
+			}
 		case explain.Silent(*h) || h.Stranded:
 			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
 			return
