@@ -93,7 +93,7 @@ func holdDetails(h api.Hold) (lines []string) {
 		lines = append(lines, fmt.Sprintf("  it runs under the hold with fence %d", h.Under))
 	}
 	if ident.LockedFileOf(h.Owner) != (ident.LockedFile{}) {
-		lines = append(lines, "  it lasts while a process on "+HostOf(h)+" has the file's descriptor; fuser -v with the file's path lists these processes there")
+		lines = append(lines, "  it lasts while a process on "+HostOf(h)+" has the file's descriptor; fuser -v with the file's path lists these there, and also the waiters")
 	}
 	if len(h.Numbers) > 0 {
 		lines = append(lines, "  it has "+Slots(h.Numbers, h.Takes, 1))

@@ -61,11 +61,12 @@ func (s Reporter) Watch(ctx context.Context, l *locker.Locker, queued <-chan int
 
 // watchLongWait starts the observers that look at once, and then every stuckEvery.
 func (s Reporter) watchLongWait(ctx context.Context, l *locker.Locker, observers *sync.WaitGroup) {
-	if (!s.Quiet || s.TellsStuck) && !s.Local {
-		observers.Go(func() { s.watchHolders(ctx, l, s.Verbose || outlet.IsUsableTerminal(syscall.Stderr)) })
-	}
 	if !s.Quiet && !s.Local {
+		observers.Go(func() { s.watchHolders(ctx, l, s.Verbose || outlet.IsUsableTerminal(syscall.Stderr)) })
 		observers.Go(func() { s.watchDrain(ctx, l) })
+	}
+	if s.TellsStuck && !s.Local {
+		observers.Go(func() { s.watchForStuckHold(ctx, l) })
 	}
 	observers.Go(func() { watchAncestors(ctx, l) })
 	if !s.Local {

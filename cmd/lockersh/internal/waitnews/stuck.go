@@ -45,11 +45,6 @@ func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains b
 			pause = time.Minute // a server of IPC::Locker, or an outage
 		case h == nil || ctx.Err() != nil:
 		case told && h.Writes != nil && h.Writes.Gone != 0: // syncForKilledHolders says what the wait needs
-		case s.Quiet: // see TellsStuck; left work keeps a lock under flock too
-			if explain.Stuck(*h) && h.NeedsPerson && !isLeftWork(*h) {
-				fmt.Fprintln(outlet.Stderr(), "lockersh: waiting:", stuckText(h))
-				return
-			}
 		case explain.Silent(*h) || h.Stranded:
 			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
 			return
@@ -61,6 +56,28 @@ func (s Reporter) watchHolders(ctx context.Context, l *locker.Locker, explains b
 		case explains:
 			outlet.Notice(s.Quiet, "waiting: %s", stuckText(h))
 			explains = false
+		}
+	}
+}
+
+// stuckFor is the least time between two looks of watchForStuckHold. It outlasts the restart of an agent.
+const stuckFor = 15 * time.Second
+
+// watchForStuckHold prints one line if the same hold needs a person at two looks in a row. It asks the server, whose
+// news leaves out some of these holds. Left work does not count, because that keeps a lock under flock too.
+func (s Reporter) watchForStuckHold(ctx context.Context, l *locker.Locker) {
+	var suspect uint64 // a fence
+	for pause := stuckFor; ctxtime.Sleep(ctx, pause) == nil; {
+		h, place, err := s.stuckHolder(ctx, l)
+		pause = stuckFor + time.Duration(place)*time.Second // a long queue causes little load
+		switch {
+		case err != nil || h == nil || !explain.Stuck(*h) || !h.NeedsPerson || isLeftWork(*h):
+			suspect = 0
+		case h.Fence == suspect:
+			fmt.Fprintln(outlet.Stderr(), "lockersh: waiting:", stuckText(h))
+			return
+		default:
+			suspect = h.Fence
 		}
 	}
 }
