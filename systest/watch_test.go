@@ -72,13 +72,9 @@ func TestTenThousandHolders(t *testing.T) {
 		return err
 	})
 	t.Logf("all processes died, and their locks were free, within %v", time.Since(began).Round(time.Millisecond))
-	// The table's state does not wait for the end of a watch, or of a check of a process. A leak would stay.
-	testwait.Within(t, grantTime, "the node to close its pidfds", func() error {
-		if left := pidfds(t, node); left > 0 {
-			return fmt.Errorf("%d pidfds are still open, want none", left)
-		}
-		return nil
-	})
+	if left := pidfds(t, node); left > 0 {
+		t.Errorf("%d pidfds are still open, want none", left)
+	}
 }
 
 // BenchmarkTenThousandHolders measures the CPU time of a node that watches its holders, while nothing happens.

@@ -159,3 +159,18 @@ func cpuTime() time.Duration {
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
+
+func TestNoDescriptorOfAnEndedHolderStaysOpen(t *testing.T) {
+	w := startRealWatch(t, nil)
+	p, work, _ := startParent(t, 0)
+	w.Note([]schema.Event{w.grant(p, 1)})
+	work()
+	testwait.Until(t, "the end of the hold", func() bool { return w.ended.Load() > 0 })
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for process, a := range w.askers {
+		if a.exit != nil {
+			t.Errorf("the node still has a pidfd of process %d", process.PID)
+		}
+	}
+}
