@@ -95,9 +95,15 @@ func (f *revertFarm) within(limit time.Duration, what string, ok func() bool) {
 	testwait.Pace{Limit: limit, Every: 50 * time.Millisecond}.Until(f.t, what, ok)
 }
 
-// copyDisk stops s1 for a moment. These runs are too short for a snapshot.
+// copyDisk stops s1 for a moment.
 func (f *revertFarm) copyDisk() *raftstore.Stores {
 	f.kill("s1")
+	defer f.start("s1")
+	return f.presentDisk()
+}
+
+// presentDisk returns a copy of the disk of s1. These runs are too short for a snapshot.
+func (f *revertFarm) presentDisk() *raftstore.Stores {
 	from, to := f.disks["s1"], nodetest.NewStores("s1")
 	last, err := from.Log.LastIndex()
 	nodetest.Must(f.t, err)
@@ -109,8 +115,20 @@ func (f *revertFarm) copyDisk() *raftstore.Stores {
 	term, err := from.Stable.GetUint64([]byte("CurrentTerm"))
 	nodetest.Must(f.t, err)
 	nodetest.Must(f.t, to.Stable.SetUint64([]byte("CurrentTerm"), term))
-	f.start("s1")
 	return to
+}
+
+// crash ends s1 as SIGKILL does. With kill alone, s1 could still record that its agents have gone.
+func (f *revertFarm) crash() {
+	disk := f.presentDisk()
+	f.kill("s1")
+	f.disks["s1"] = disk
+}
+
+// stop ends s1 as SIGTERM does.
+func (f *revertFarm) stop() {
+	nodetest.Must(f.t, f.nodes["s1"].Close(context.Background()))
+	delete(f.nodes, "s1")
 }
 
 func (f *revertFarm) revert(disk *raftstore.Stores) {
@@ -316,8 +334,16 @@ func TestOrdinaryFaultsAreNoRevert(t *testing.T) {
 }
 
 func TestQueueKeepsItsOrderInARestartOfTheOnlyServer(t *testing.T) {
-	for _, returns := range []bool{true, false} {
-		t.Run(fmt.Sprint("the first waiter returns: ", returns), func(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		end     func(*revertFarm)
+		returns bool
+	}{
+		{"a crash", (*revertFarm).crash, true},
+		{"an orderly stop", (*revertFarm).stop, true},
+		{"the first waiter does not return", (*revertFarm).crash, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
 			inRevertFarm(t, 1, []string{"w1", "w2"}, func(t *testing.T, f *revertFarm) {
 				take := func(node, owner string, slots uint32) <-chan schema.Event {
 					a := schema.Acquire{Owner: owner, Locks: []string{"gpu"}, Block: true, Mode: schema.Slots, Slots: 4}
@@ -328,7 +354,7 @@ func TestQueueKeepsItsOrderInARestartOfTheOnlyServer(t *testing.T) {
 				take("w1", "first", 1)
 				take("w2", "large", 4)
 				small := take("w1", "small", 1)
-				f.kill("s1")
+				c.end(f)
 				f.net.Isolate(peerPort("w2"))
 				f.start("s1")
 				f.awaitReady("s1")
@@ -336,14 +362,40 @@ func TestQueueKeepsItsOrderInARestartOfTheOnlyServer(t *testing.T) {
 				if res := f.try("w1", "other"); res.Code != schema.Granted {
 					t.Errorf("a lock without waiters: got %+v, want a grant", res)
 				}
-				if returns {
+				if c.returns {
 					f.net.Heal()
 				}
 				time.Sleep(8 * time.Second)
-				if passed := len(small) > 0; passed == returns {
+				if passed := len(small) > 0; passed == c.returns {
 					t.Errorf("the small job has passed the large one: %v", passed)
 				}
 			})
 		})
 	}
+}
+
+// A stop closes the connections one after the other. If the server took that for the end of its agents, the waiters of
+// the first ones would lose their places.
+func TestStoppingServerPassesNoWaiterOver(t *testing.T) {
+	var agents []string
+	for i := range 200 {
+		agents = append(agents, fmt.Sprint("w", i))
+	}
+	inRevertFarm(t, 1, agents, func(t *testing.T, f *revertFarm) {
+		for range 10 {
+			for _, name := range agents {
+				f.awaitReady(name)
+			}
+			time.Sleep(2 * time.Second)
+			before, err := f.disks["s1"].Log.LastIndex()
+			nodetest.Must(t, err)
+			f.stop()
+			after, err := f.disks["s1"].Log.LastIndex()
+			nodetest.Must(t, err)
+			if after != before {
+				t.Errorf("the server has written %d entries while it stopped", after-before)
+			}
+			f.start("s1")
+		}
+	})
 }
