@@ -227,7 +227,9 @@ func TestOnlyAWriterOfANetworkFileIsFound(t *testing.T) {
 		cmd := exec.Command("sh", "-c", script, t.TempDir()+"/local")
 		cmd.Dir = host.Point
 		check(t, cmd.Start())
-		testwait.Until(t, "the start", func() bool { return procfs.Of(cmd.Process.Pid).Name() == "sleep" })
+		started := procfs.Of(cmd.Process.Pid)
+		// During an exec, the new name appears before the arguments.
+		testwait.Until(t, "the start", func() bool { return started.Name() == "sleep" && started.Argv0() != "" })
 		host.Hang()
 		got, _ := w.Find(os.Getpid())
 		host.Resume()
