@@ -376,7 +376,7 @@ func TestQueueKeepsItsOrderInARestartOfTheOnlyServer(t *testing.T) {
 
 // A stop closes the connections one after the other. If the server took that for the end of its agents, the waiters of
 // the first ones would lose their places.
-func TestStoppingServerPassesNoWaiterOver(t *testing.T) {
+func TestStoppingServerConcludesNothingAboutItsAgents(t *testing.T) {
 	var agents []string
 	for i := range 200 {
 		agents = append(agents, fmt.Sprint("w", i))
